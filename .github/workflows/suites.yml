@@ -22,6 +22,7 @@ jobs:
           - runbooks
           - upgrades
           - differential
+          - conformance
           - ecosystem
           - chaos
           - simulator

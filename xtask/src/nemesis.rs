@@ -5,11 +5,12 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::build::{cargo, copy, install, run_command, target};
+use crate::build::{install, run_command, target};
 use crate::selection::{PackageSet, ServerBuild};
 
 pub(crate) const SUMMARY: &str = "run members and clients under random faults: \
-    [--all-parts] --seeds N,…, --runs N, --server etcd|both, --help; planted: find known bugs";
+    [--all-parts] --seeds N,…, --runs N, --server etcd|both, --robustness, --help; \
+    planted: find known bugs";
 
 const BINARY: &str = "etcdd-nemesis";
 
@@ -25,15 +26,23 @@ const BUGS: [(&str, &str); 4] = [
 /// A short run in which a follower is partitioned.
 const RUN_FOR_BUGS: [&str; 2] = ["--seeds=364", "--rounds=1"];
 
+/// Like [`BUGS`] and [`RUN_FOR_BUGS`], for the checks of etcd's robustness tests.
+const ROBUSTNESS_BUGS: [(&str, &str); 2] =
+    [("ApiDropsEvents", "watch: Failure: broke"), ("ApiReadsLocally", "linearization: Failure")];
+const ROBUSTNESS_RUN: [&str; 4] = ["--robustness", "--catch-up", "--seeds=1", "--rounds=2"];
+
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if arguments.iter().any(|argument| argument == "--help") {
         build()?;
         return run_command(Command::new(target()?.join("debug").join(BINARY)).arg("--help"));
     }
     install("client-nemesis etcd-3.7 iproute2 openssl postgresql")?;
+    if arguments.iter().any(|argument| argument == "--robustness") {
+        install("client-robustness")?;
+    }
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     match &arguments[..] {
-        ["planted"] => find_planted_bugs(),
+        ["planted"] => find_planted_bugs(&BUGS, &RUN_FOR_BUGS),
         ["--all-parts", rest @ ..] => run_command(&mut command(ServerBuild::AllComponents, rest)?),
         all => run_command(&mut command(ServerBuild::RustComponents, all)?),
     }
@@ -56,21 +65,18 @@ fn build() -> Result<(), String> {
     run_command(&mut PackageSet::DRIVERS.cargo("build --bin=etcdd-nemesis --test=platforms"))
 }
 
-/// Checks that the nemesis finds each of the [`BUGS`].
-fn find_planted_bugs() -> Result<(), String> {
-    let dir = TempDir::new().map_err(|error| format!("no temporary folder: {error}"))?;
-    let built = target()?.join("debug");
-    build()?;
-    run_command(&mut cargo("build --bin=etcdd --features=etcdd-api/planted"))?;
-    copy(&built.join("etcdd"), dir.path())?;
-    // This also overwrites the server with planted bugs in the target directory.
-    ServerBuild::Debug.build()?;
-    for binary in ["etcdctl", "etcdutl", BINARY] {
-        copy(&built.join(binary), dir.path())?;
-    }
-    for (bug, violation) in BUGS {
-        let mut nemesis = Command::new(dir.path().join(BINARY));
-        nemesis.args(RUN_FOR_BUGS).env("ETCDD_PLANTED", bug).env("TMPDIR", dir.path());
+/// Checks that etcd's model and watch validators each find a planted bug.
+pub(crate) fn find_planted_bugs_with_robustness() -> Result<(), String> {
+    find_planted_bugs(&ROBUSTNESS_BUGS, &ROBUSTNESS_RUN)
+}
+
+/// Checks that a run with these arguments reports the violation of each bug.
+fn find_planted_bugs(bugs: &[(&str, &str)], arguments: &[&str]) -> Result<(), String> {
+    // The failed runs leave their logs here.
+    let dir = TempDir::new().map_err(|error| format!("no temporary directory: {error}"))?;
+    let mut nemesis = command(ServerBuild::Planted, arguments)?;
+    for (bug, violation) in bugs {
+        nemesis.env("ETCDD_PLANTED", bug).env("TMPDIR", dir.path());
         let output =
             nemesis.output().map_err(|error| format!("{BINARY} cannot be run: {error}"))?;
         let output = String::from_utf8_lossy(&output.stdout);

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
-use crate::build::{cargo, install, metadata, run_command, target};
+use crate::build::{cargo, copy, install, metadata, recreate_dir, run_command, target};
 
 #[derive(Clone, Copy)]
 pub(crate) struct PackageSet {
@@ -76,6 +76,8 @@ pub(crate) enum ServerBuild {
     RustComponents,
     /// All components, unoptimized.
     AllComponents,
+    /// Like `Debug`, with the planted bug that the `ETCDD_PLANTED` environment variable names.
+    Planted,
 }
 
 impl ServerBuild {
@@ -85,6 +87,7 @@ impl ServerBuild {
             Self::Debug => (cargo("build"), "debug"),
             Self::Release => (cargo("build --release"), "release"),
             Self::RustComponents => (cargo("build --features=parts-in-rust"), "debug"),
+            Self::Planted => return build_with_planted_bugs(),
             Self::AllComponents => {
                 install("compilers")?;
                 // Including a test target gives the libraries the same features as in `cargo test`.
@@ -94,4 +97,16 @@ impl ServerBuild {
         run_command(&mut build)?;
         Ok(target()?.join(directory))
     }
+}
+
+/// Builds the binaries into their own directory, so that no other test can start them by mistake.
+fn build_with_planted_bugs() -> Result<PathBuf, String> {
+    let (built, directory) = (target()?.join("debug"), target()?.join("planted"));
+    recreate_dir(&directory)?;
+    run_command(&mut cargo("build --features=etcdd-api/planted"))?;
+    let binaries = ["etcdd", "etcdctl", "etcdutl"];
+    binaries.iter().try_for_each(|binary| copy(&built.join(binary), &directory))?;
+    // This replaces the binaries with planted bugs in Cargo's directory.
+    ServerBuild::Debug.build()?;
+    Ok(directory)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // One key. An operation's input is its call, which also has the result.
-var model = porcupine.Model{
+var keyModel = porcupine.Model{
 	Step: func(before, input, _ any) (bool, any) {
 		current, c := before.(record), input.(*call)
 		isRight := c.found[c.key] == current && (c.kind != "swap" || c.wrote == (current.revision == c.expected))
@@ -87,12 +87,12 @@ func (h *history) linearize(calls []*call) error {
 		}
 	}
 	for key, operations := range byKey {
-		model.Init = func() any { return h.changes[h.first].after[key] }
-		result, details := porcupine.CheckOperationsVerbose(model, operations, patience)
+		keyModel.Init = func() any { return h.changes[h.first].after[key] }
+		result, details := porcupine.CheckOperationsVerbose(keyModel, operations, patience)
 		if result != porcupine.Ok {
 			return errors.Join(
 				fmt.Errorf("violation: Porcupine finds no order for %s (%s): see porcupine.html", key, result),
-				porcupine.VisualizePath(model, details, filepath.Join(*folder, "porcupine.html")))
+				porcupine.VisualizePath(keyModel, details, filepath.Join(*folder, "porcupine.html")))
 		}
 	}
 	return nil

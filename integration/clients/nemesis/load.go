@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -49,7 +50,7 @@ type load struct {
 // The key under which a context carries its call.
 type callKey struct{}
 
-func begin(urls []string, former *load, revision int64) (*load, error) {
+func beginLoad(urls []string, former session, revision int64) (session, error) {
 	// gRPC's pause between connection attempts would grow to two minutes.
 	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
 	reconnect.Backoff.MaxDelay = time.Second
@@ -77,7 +78,7 @@ func begin(urls []string, former *load, revision int64) (*load, error) {
 	found := stateOf(first.Kvs)
 	if revision == 0 {
 		revision = first.Header.Revision
-	} else if saved := former.history.at(revision); !maps.Equal(found, saved) {
+	} else if saved := former.(*load).history.at(revision); !maps.Equal(found, saved) {
 		return nil, fmt.Errorf("violation: revision %d is restored as %v, but was %v", revision, found, saved)
 	}
 	l.history = newHistory(revision, found)
@@ -113,7 +114,7 @@ func (l *load) sendCalls() {
 	random := rand.New(rand.NewPCG(*seed, 0))
 	kinds := []string{"put", "put", "put", "swap", "delete", "get", "get", "get", "list", "serializable"}
 	var unanswered atomic.Int64
-	for ticks := time.Tick(time.Second / time.Duration(*rate)); !l.stopping.Load(); <-ticks {
+	for ticks := time.Tick(time.Second / time.Duration(*callRate)); !l.stopping.Load(); <-ticks {
 		if unanswered.Load() >= *backlog {
 			continue
 		}
@@ -212,6 +213,20 @@ func (l *load) watch(number int) {
 	}
 }
 
+func (l *load) setEndpoints(urls []string) error {
+	l.client.SetEndpoints(urls...)
+	return nil
+}
+
+func (l *load) probeWrite(ctx context.Context, member pb.KVClient) error {
+	_, err := member.Put(ctx, &pb.PutRequest{Key: []byte("probe")})
+	return err
+}
+
+func (l *load) acknowledged() int64 { return l.history.acknowledged(time.Time{}) }
+
+func (l *load) firstViolation() error { return l.history.firstViolation() }
+
 func (l *load) compact() error {
 	return once(func(ctx context.Context) error {
 		_, err := l.client.Compact(ctx, l.history.beginCompaction())
@@ -238,7 +253,7 @@ func (l *load) waitUntilServed() error {
 	if err != nil {
 		return err
 	}
-	return l.waitForWatchers(l.history.acknowledged(time.Time{}))
+	return l.waitForWatchers(l.acknowledged())
 }
 
 func (l *load) waitForWatchers(revision int64) error {
@@ -278,15 +293,17 @@ func (l *load) finish(members []string) (int, error) {
 	return len(l.history.calls), err
 }
 
-// fillLog writes 7,000 entries that change nothing.
-func (l *load) fillLog() error {
+func (l *load) fillLog() error { return writeEmptyEntries(l.client) }
+
+// writeEmptyEntries writes 7,000 log entries that change nothing.
+func writeEmptyEntries(client *clientv3.Client) error {
 	problems := make([]error, 100)
 	var running sync.WaitGroup
 	for writer := range problems {
 		running.Go(func() {
 			for entry := 0; entry < 70 && problems[writer] == nil; entry++ {
 				problems[writer] = eventually("a deletion", func(ctx context.Context) error {
-					_, err := l.client.Delete(ctx, "missing")
+					_, err := client.Delete(ctx, "missing")
 					return err
 				})
 			}

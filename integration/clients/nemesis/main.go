@@ -21,6 +21,9 @@
 // The file calls.tsv gets a row for each call, and for each write that a watcher receives: the kind,
 // the call's beginning and the end in microseconds since 1970, the error, and details. The kind of a
 // watcher is "watch" with its number.
+//
+// With the build tag "robustness", the clients and checks are those of etcd's robustness tests
+// (robustness.go) instead of our own (load.go).
 package main
 
 import (
@@ -39,7 +42,9 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/grpclog"
 )
 
@@ -50,7 +55,7 @@ var (
 	folder       = flag.String("folder", ".", "where calls.tsv and the picture of a violation go")
 	certificates = flag.String("certificates", "", "a folder with ca.pem, and the pairs client and root")
 	password     = flag.String("password", "", "the password of root, if authentication is enabled")
-	rate         = flag.Int("rate", 20, "calls a second; a call does not wait for earlier ones")
+	callRate     = flag.Int("rate", 20, "calls a second; a call does not wait for earlier ones")
 	backlog      = flag.Int64("backlog", math.MaxInt64, "no call begins while so many are unanswered")
 	timeout      = flag.Duration("timeout", 5*time.Second, "the deadline of a call")
 	watchers     = flag.Int("watchers", 4, "watchers, each on its own stream; every second one requires a leader")
@@ -58,13 +63,29 @@ var (
 	seed         = flag.Uint64("seed", 0, "chooses the calls")
 
 	rows *log.Logger
+	// begin starts a session. The former session is nil for the first one.
+	begin = beginLoad
 )
+
+// A session runs clients, records their history, and checks it. Its methods serve the commands.
+type session interface {
+	setEndpoints(urls []string) error
+	waitForProgress() error
+	waitUntilServed() error
+	// probeWrite sends a write that the session's checks tolerate, although it is not recorded.
+	probeWrite(ctx context.Context, member pb.KVClient) error
+	acknowledged() int64
+	compact() error
+	fillLog() error
+	finish(members []string) (calls int, err error)
+	firstViolation() error
+}
 
 func main() {
 	flag.Parse()
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	rows = log.New(must(os.Create(filepath.Join(*folder, "calls.tsv"))), "", 0)
-	var current *load
+	var current session
 	var compared *comparison
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		words := append(strings.Fields(input.Text()), "", "", "")
@@ -82,7 +103,7 @@ func main() {
 			answer, err = obey(current, words[0], urls)
 		}
 		if current != nil {
-			err = errors.Join(current.history.firstViolation(), err)
+			err = errors.Join(current.firstViolation(), err)
 		}
 		switch {
 		case err != nil:
@@ -95,21 +116,20 @@ func main() {
 	}
 }
 
-func obey(l *load, command string, urls []string) (any, error) {
+func obey(l session, command string, urls []string) (any, error) {
 	switch command {
 	case "endpoints":
-		l.client.SetEndpoints(urls...)
-		return nil, nil
+		return nil, l.setEndpoints(urls)
 	case "progress":
 		return nil, l.waitForProgress()
 	case "served":
 		return nil, l.waitUntilServed()
 	case "probe":
-		return nil, atEach(urls, probe)
+		return nil, atEach(urls, func(_ string, member *grpc.ClientConn) error { return probe(l, member) })
 	case "ready":
 		return leaderIfReady(urls)
 	case "revision":
-		return l.history.acknowledged(time.Time{}), nil
+		return l.acknowledged(), nil
 	case "compact":
 		return nil, l.compact()
 	case "fill":
@@ -156,9 +176,16 @@ func tlsOf(name string) *tls.Config {
 func writeRow(kind string, began time.Time, err error, details any) {
 	problem := ""
 	if err != nil {
-		problem = strconv.Quote(err.Error())
+		problem = err.Error()
 	}
-	rows.Printf("%s\t%d\t%d\t%s\t%v", kind, began.UnixMicro(), time.Now().UnixMicro(), problem, details)
+	writeEndedRow(kind, began, time.Now(), problem, details)
+}
+
+func writeEndedRow(kind string, began, ended time.Time, problem string, details any) {
+	if problem != "" {
+		problem = strconv.Quote(problem)
+	}
+	rows.Printf("%s\t%d\t%d\t%s\t%v", kind, began.UnixMicro(), ended.UnixMicro(), problem, details)
 }
 
 func must[T any](value T, err error) T {

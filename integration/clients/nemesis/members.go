@@ -47,13 +47,13 @@ func atEach(urls []string, run func(string, *grpc.ClientConn) error) error {
 
 // probe demands an answer or an error for a write and for a watcher. After an error, the health
 // service must admit it.
-func probe(_ string, member *grpc.ClientConn) error {
+func probe(current session, member *grpc.ClientConn) error {
 	return eventually("a member that serves or says that it does not", func(context.Context) error {
 		ctx, cancel := context.WithTimeout(context.Background(), patience+time.Second)
 		defer cancel()
 		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion, failoverHeader, "1")
-		_, err := pb.NewKVClient(member).Put(ctx, &pb.PutRequest{Key: []byte("probe")})
-		if err = errors.Join(err, nextEvent(ctx, member)); err == nil {
+		err := errors.Join(current.probeWrite(ctx, pb.NewKVClient(member)), nextEvent(ctx, member))
+		if err == nil {
 			return nil
 		}
 		report, _ := health.NewHealthClient(member).Check(ctx, &health.HealthCheckRequest{})

@@ -10,7 +10,7 @@ use super::step::Tests;
 use crate::build::{cargo, io_error, run_command, target, workspace_root};
 use crate::integration::Artifacts::{Image, ImageAndPackages};
 use crate::selection::PackageSet;
-use crate::selection::ServerBuild::{self, AllComponents, Debug, Release};
+use crate::selection::ServerBuild::{self, AllComponents, Debug, Planted, Release};
 use crate::{features, nemesis, sim};
 
 pub(crate) struct Suite {
@@ -71,6 +71,9 @@ const CI_BLACKBOX: &[&str] =
 /// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
 const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
 
+/// Conformance tests that need a server with planted bugs.
+const PLANTED: &[&str] = &["a_planted_bug"];
+
 pub(crate) const SUITES: &[Suite] = &[
     Suite {
         name: "default",
@@ -126,6 +129,22 @@ pub(crate) const SUITES: &[Suite] = &[
             integration("differential", All, Release, Parallel),
             integration("etcdctl", All, Release, Parallel),
             crates(PackageSet::DEFAULT, Some("genuine")),
+        ],
+    },
+    Suite {
+        name: "conformance",
+        about: "Kubernetes' storage tests and etcd's robustness checks, on etcd 3.7 and etcdd",
+        tools: "client-robustness etcd-3.7 iproute2 kubernetes-tests postgresql",
+        steps: &[
+            integration("conformance", Except(&[PLANTED]), Release, Parallel),
+            integration("conformance", Only(PLANTED), Planted, Parallel),
+            Driver("robustness", || robustness("--seeds=9,108,237,374")),
+            Driver("robustness of etcd", || robustness("--seeds=9,374 --server=etcd")),
+            Driver("robustness during catch-ups", || robustness("--seeds=1,2 --catch-up")),
+            Driver("robustness of etcd during catch-ups", || {
+                robustness("--seeds=1,2 --catch-up --server=etcd")
+            }),
+            Check("robustness with planted bugs", nemesis::find_planted_bugs_with_robustness),
         ],
     },
     Suite {
@@ -257,6 +276,13 @@ const fn integration(
 /// setups, faults and operator steps.
 fn nemesis(binaries: ServerBuild, seeds: &str) -> Result<Command, String> {
     nemesis::command(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
+}
+
+/// Returns a command for a nemesis run whose history etcd's robustness tests check.
+fn robustness(arguments: &str) -> Result<Command, String> {
+    let mut command = nemesis::command(Release, &["--robustness", "--rounds=4", "--jobs=2"])?;
+    command.args(arguments.split(' '));
+    Ok(command)
 }
 
 fn api_server_parity() -> Result<Command, String> {

@@ -15,7 +15,7 @@ use tls::authority::{Authority, Certified, Subject};
 
 use crate::autopilot::{self, AutopilotStatus};
 use crate::machine::{Machine, Role, ServerBinary};
-use crate::plan::{Pacing, Security, Setup, SetupKind};
+use crate::plan::{Pacing, Security, Setup, SetupKind, Traffic};
 
 /// The directory that holds all certificates.
 pub(crate) const TLS_DIR: &str = "tls";
@@ -82,7 +82,10 @@ impl Cluster {
             flags.push(format!("--password={PASSWORD}"));
         }
         Self {
-            clients: GoClients::spawn(Path::new("."), &flags),
+            clients: match setup.traffic {
+                Traffic::Own => GoClients::spawn(Path::new("."), &flags),
+                Traffic::Robustness => GoClients::spawn_robustness(Path::new(".")),
+            },
             flags: if setup.kind == SetupKind::CatchUp { &CATCH_UP_FLAGS } else { &FLAGS },
             proxy: None,
             machines: machines.collect(),

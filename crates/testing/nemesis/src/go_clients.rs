@@ -32,7 +32,16 @@ impl GoClients {
     /// Starts the process, which records its calls in `dir`. The clients stay idle until the
     /// `begin` command.
     pub fn spawn(dir: &Path, flags: &[String]) -> Self {
-        let mut command = Command::new(installed("bin/client-nemesis"));
+        Self::spawn_binary("bin/client-nemesis", dir, flags)
+    }
+
+    /// Like [`Self::spawn`], but with the traffic and the validators of etcd's robustness tests.
+    pub fn spawn_robustness(dir: &Path) -> Self {
+        Self::spawn_binary("bin/client-robustness", dir, &[])
+    }
+
+    fn spawn_binary(binary: &str, dir: &Path, flags: &[String]) -> Self {
+        let mut command = Command::new(installed(binary));
         command.arg("--folder").arg(dir).args(flags);
         let process = Process::spawn(&mut command, Some(&dir.join("clients.log")));
         Self { process, response_count: 0 }

@@ -38,7 +38,7 @@ use tempfile::TempDir;
 
 use crate::cluster::Cluster;
 use crate::parity::Parity;
-use crate::plan::{Pacing, Round, Setup, SetupKind};
+use crate::plan::{Pacing, Round, Setup, SetupKind, Traffic};
 use crate::run::{isolated, isolated_in};
 use crate::timeline::RunTimeline;
 
@@ -65,8 +65,11 @@ struct Options {
     #[arg(long, conflicts_with = "server")]
     autopilot: bool,
     /// The faults hit while members catch up from a long log, or from a slow snapshot
-    #[arg(long, conflicts_with_all = ["server", "autopilot"])]
+    #[arg(long, conflicts_with = "autopilot")]
     catch_up: bool,
+    /// Uses the traffic, the model and the watch validators of etcd's robustness tests
+    #[arg(long, conflicts_with = "autopilot")]
+    robustness: bool,
     /// A folder with etcdd, etcdctl and etcdutl; that of this program by default
     #[arg(long)]
     programs: Option<PathBuf>,
@@ -176,7 +179,8 @@ fn main() -> io::Result<ExitCode> {
 
 impl Options {
     fn plan_for(&self, seed: u64) -> (Setup, impl Iterator<Item = Round>) {
-        plan::generate(seed, self.chosen_kind().map_or(plan::KINDS, |(kind, _)| kind))
+        let traffic = if self.robustness { Traffic::Robustness } else { Traffic::Own };
+        plan::generate(seed, self.chosen_kind().map_or(plan::KINDS, |(kind, _)| kind), traffic)
     }
 
     /// Returns the setup kind selected by `--autopilot` or `--catch-up`, together with that flag.
@@ -268,9 +272,13 @@ impl Campaign {
         }
     }
 
-    fn flags(&self, server: Servers) -> [String; 2] {
-        let server = format!("--server={server:?}").to_lowercase();
-        let choice = self.options.chosen_kind().map_or(server, |(_, flag)| flag.to_owned());
-        [format!("--rounds={}", self.options.rounds), choice]
+    fn flags(&self, server: Servers) -> Vec<String> {
+        let mut flags = vec![format!("--rounds={}", self.options.rounds)];
+        flags.extend(
+            (server != Servers::Etcdd).then(|| format!("--server={server:?}").to_lowercase()),
+        );
+        flags.extend(self.options.chosen_kind().map(|(_, flag)| flag.to_owned()));
+        flags.extend(self.options.robustness.then(|| "--robustness".to_owned()));
+        flags
     }
 }

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use self::api_server::ApiServer;
 use self::fault::ParityFault;
 use crate::cluster::Cluster;
-use crate::plan::{Pacing, Security, Setup, SetupKind};
+use crate::plan::{Pacing, Security, Setup, SetupKind, Traffic};
 use crate::run::isolated_in;
 
 /// etcdd fails a cell if it does worse than etcd in this many trials in a row. With about a hundred
@@ -101,8 +101,15 @@ impl Parity {
         let kind = if server == ServerKind::Etcd { SetupKind::Etcd } else { SetupKind::Raft };
         let security =
             if clients == Clients::Authenticated { Security::TlsAndUsers } else { Security::Off };
-        let setup =
-            Setup { kind, voters: 3, replicas: 0, has_proxy: false, security, components: &[] };
+        let setup = Setup {
+            kind,
+            voters: 3,
+            replicas: 0,
+            has_proxy: false,
+            security,
+            components: &[],
+            traffic: Traffic::Own,
+        };
         let mut cluster = Cluster::new(setup, fastrand::u64(..), Pacing::Fixed, bin_dir);
         // Hundreds of clients share the CPUs with the members, so password hashing must be cheap.
         cluster.flags = &["--bcrypt-cost=4"];

@@ -15,6 +15,15 @@ pub(crate) struct Setup {
     pub(crate) security: Security,
     /// The flags that select non-default components, such as another storage engine.
     pub(crate) components: &'static [&'static str],
+    pub(crate) traffic: Traffic,
+}
+
+/// Whose clients run, and whose checks judge their history.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Traffic {
+    Own,
+    /// The Kubernetes-like traffic, the model and the watch validators of etcd's robustness tests.
+    Robustness,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -142,13 +151,14 @@ pub(crate) const KINDS: &[SetupKind] = {
 pub(crate) fn generate(
     seed: u64,
     kinds: &'static [SetupKind],
+    traffic: Traffic,
 ) -> (Setup, impl Iterator<Item = Round>) {
     use Security::{Off, Tls, TlsAndUsers};
     use SetupKind::{Autopilot, CatchUp, MixedWithEtcd, MixedWithRelease, Raft};
     let mut rng = Rng::with_seed(seed).fork();
     let kind = pick(&mut rng, kinds);
     let needs_three_voters = matches!(kind, Autopilot | MixedWithEtcd | MixedWithRelease | CatchUp);
-    let setup = Setup {
+    let mut setup = Setup {
         kind,
         voters: if needs_three_voters { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
         replicas: match kind {
@@ -159,7 +169,13 @@ pub(crate) fn generate(
         has_proxy: rng.u8(..4) == 0,
         security: pick(&mut rng, &[Off, Off, Tls, TlsAndUsers]),
         components: if kind == Raft && rng.bool() { pick(&mut rng, &COMPONENT_FLAGS) } else { &[] },
+        traffic,
     };
+    if traffic == Traffic::Robustness {
+        // etcd's recording client has neither TLS nor a login. Its model describes a cluster, and
+        // not a proxy.
+        (setup.security, setup.has_proxy) = (Off, false);
+    }
     let (faults, steps) = (setup.faults(), setup.steps());
     let rounds = iter::repeat_with(move || {
         let rng = &mut rng;
@@ -226,6 +242,8 @@ impl Setup {
         if self.security != Security::Off {
             steps.push(RotateCertificate);
         }
+        // In etcd's model, the store never returns to an earlier revision.
+        steps.retain(|step| *step != Restore || self.traffic == Traffic::Own);
         steps
     }
 }

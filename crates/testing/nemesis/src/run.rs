@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::faults::ActiveFaults;
 use crate::operator::{Procedure, add_replicas, await_backup, restore};
-use crate::plan::{Pacing, Round, SetupKind, Step};
+use crate::plan::{Pacing, Round, SetupKind, Step, Traffic};
 use crate::timeline::record_event;
 
 /// Returns a command that runs its arguments in new network, mount and PID namespaces. The kernel
@@ -41,7 +41,8 @@ pub(crate) fn run_rounds(
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
         cluster.bootstrap();
         add_replicas(&mut cluster);
-        if cluster.setup.kind == SetupKind::CatchUp {
+        // etcd's model must see every write, so its clients add the history themselves in `fill`.
+        if cluster.setup.kind == SetupKind::CatchUp && cluster.setup.traffic == Traffic::Own {
             cluster.add_history();
         }
         cluster.command_clients(&format!("begin {}", cluster.endpoints()));
