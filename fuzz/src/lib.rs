@@ -13,7 +13,10 @@
 //! Start with [`TARGETS`].
 
 pub mod certificates;
+mod commands;
 mod configuration;
+mod connections;
+mod engine;
 mod entries;
 mod files;
 mod input;

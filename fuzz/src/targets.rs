@@ -2,7 +2,10 @@
 
 use fastrand::Rng;
 
-use crate::{certificates, configuration, entries, files, memory, peers, requests};
+use crate::{
+    certificates, commands, configuration, connections, engine, entries, files, memory, peers,
+    requests,
+};
 
 /// All targets.
 pub const TARGETS: &[Target] = &[
@@ -12,16 +15,27 @@ pub const TARGETS: &[Target] = &[
     target("entries", entries::entries, entries::check_entries),
     target("etcd-peers", peers::etcd_stream, peers::check_etcd_stream),
     target("flags", configuration::flags, configuration::check_flags),
+    target("grpc", connections::grpc_body, connections::check_grpc_body),
+    target("http", connections::http_stream, connections::check_http_stream),
+    target("import-lines", commands::import_file, commands::check_import_file),
     target("json", requests::json, requests::check_json),
+    target("lsm-files", engine::file_damage, engine::check_file_damage),
+    target("lsm-images", engine::image, engine::check_image),
+    target("lsm-manifests", engine::manifest, engine::check_manifest),
     target("manifests", files::manifest, files::check_manifest),
     target("native-peers", peers::native_stream, peers::check_native_stream),
+    target("objects", commands::object, commands::check_object),
     target("redo", files::redo_record, files::check_redo_record),
     target("revocations", certificates::revocations, tls::fuzzing::is_revocation_list),
+    target("rollback-plans", commands::rollback_plan, commands::check_rollback_plan),
+    target("snapshots", engine::snapshot, engine::check_snapshot),
     target("time-maps", files::time_map, files::check_time_map),
     target("timelines", peers::timeline, peers::check_timeline),
     target("tokens", requests::token, requests::check_token),
+    target("txn", commands::txn, commands::check_txn),
     target("v2-forms", requests::form, requests::check_form),
     target("wal", files::log, files::check_log),
+    target("websocket", connections::websocket_frames, connections::check_websocket_frames),
 ];
 
 /// The number of seeds per target. It is enough to cover most kinds of input that a generator

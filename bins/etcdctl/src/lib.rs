@@ -29,6 +29,8 @@ mod child;
 mod commands;
 mod entry;
 mod features;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod global;
 mod offline;
 mod password;

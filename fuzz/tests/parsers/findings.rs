@@ -27,3 +27,36 @@ fn a_bogus_length_in_a_revocation_list_causes_no_large_allocation() {
     let (date, long_serial) = (b"\x17\x0d290101000000Z", b"\x30\x07\x30\x05\x02\x83\xff\xff\xff");
     assert!(!accepts("revocations", &[&[&head[..], date, long_serial].concat()]));
 }
+
+#[test]
+fn no_flipped_bit_near_the_end_of_an_sst_file_causes_a_large_allocation() {
+    // The table of contents, with the number of sections, is in these bytes.
+    for distance in 0..=255 {
+        accepts("lsm-files", &[&[0, distance, 0, 0x80]]);
+    }
+    assert!(accepts("lsm-files", &[&[0]]));
+}
+
+#[test]
+fn a_bogus_number_of_sections_in_a_manifest_causes_no_large_allocation() {
+    let trailer = [&b"SFA!\x01"[..], &[0; 33]].concat();
+    assert!(!accepts("lsm-manifests", &[&[b"TOC!\xff\xff\xff\x00", &trailer[..]].concat()]));
+}
+
+#[test]
+fn an_image_whose_sequence_numbers_would_overflow_is_rejected() {
+    for (base, is_valid) in [(1, true), (u64::MAX - 1, false), (u64::MAX, false)] {
+        let header = [&[0], &u64::to_le_bytes(base)[..]].concat();
+        assert_eq!(accepts("lsm-images", &[&header, &[1]]), is_valid);
+    }
+}
+
+#[test]
+fn a_bogus_length_in_a_rollback_plan_causes_no_large_allocation() {
+    assert!(!accepts("rollback-plans", &[&[0xff; 16]]));
+}
+
+#[test]
+fn an_image_with_the_same_file_twice_is_corrupt_rather_than_a_disk_failure() {
+    assert!(!accepts("lsm-images", &[&[0; 9], &[1], &[0; 9]]));
+}

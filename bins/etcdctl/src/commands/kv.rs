@@ -122,7 +122,7 @@ pub(crate) fn put(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 pub(crate) fn del(call: &CommandCall) -> Result<(), CliFailure> {
-    let delete = parse_delete(&call.flags)?;
+    let delete = parse_delete(&call.flags, warn_and_pause)?;
     let response = call.request(call.client()?.delete(delete))?;
     call.show(Printable::Delete(&response))
 }
@@ -233,8 +233,8 @@ pub(crate) fn parse_put(flags: &ParsedArgs, input: &[u8]) -> Result<Put, CliFail
 }
 
 /// Builds a delete request from the flags and arguments of `del`. If there is a range end but no
-/// `--range` flag, prints a warning and sleeps for [`CANCEL_DELAY`].
-pub(crate) fn parse_delete(flags: &ParsedArgs) -> Result<Delete, CliFailure> {
+/// `--range` flag, calls `warn` with both ends.
+pub(crate) fn parse_delete(flags: &ParsedArgs, warn: RangeWarning) -> Result<Delete, CliFailure> {
     let ([key] | [key, _]) = &flags.arguments[..] else {
         return Err(CliFailure::bad_arguments(
             "del command needs one argument as key and an optional argument as range_end",
@@ -247,17 +247,25 @@ pub(crate) fn parse_delete(flags: &ParsedArgs) -> Result<Delete, CliFailure> {
     if let Some(end) = flags.arguments.get(1)
         && !flags.bool("range")
     {
-        eprintln!(
-            "Warning: Keys between {} and {} will be deleted. Please interrupt the command within \
-             next {} seconds to cancel. You can provide `--range` flag to avoid the delay.",
-            quote(key),
-            quote(end),
-            CANCEL_DELAY.as_secs()
-        );
-        thread::sleep(CANCEL_DELAY);
+        warn(key, end);
     }
     let delete = Delete::new(keys);
     Ok(if flags.bool("prev-kv") { delete.with_previous() } else { delete })
+}
+
+/// A function that warns before the keys between two ends are deleted.
+pub(crate) type RangeWarning = fn(&[u8], &[u8]);
+
+/// Prints etcd's warning about deleting a range, and sleeps for [`CANCEL_DELAY`].
+pub(crate) fn warn_and_pause(key: &[u8], end: &[u8]) {
+    eprintln!(
+        "Warning: Keys between {} and {} will be deleted. Please interrupt the command within \
+         next {} seconds to cancel. You can provide `--range` flag to avoid the delay.",
+        quote(key),
+        quote(end),
+        CANCEL_DELAY.as_secs()
+    );
+    thread::sleep(CANCEL_DELAY);
 }
 
 fn parse_keys(flags: &ParsedArgs, key: &[u8]) -> Result<Keys, CliFailure> {

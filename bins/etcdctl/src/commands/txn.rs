@@ -14,6 +14,7 @@ use std::io::{BufRead, stdin};
 use client::{Operation, Txn};
 
 use crate::call::CommandCall;
+use crate::commands::kv;
 use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::flags::{Flag, FlagType};
 use crate::print::Printable;
@@ -28,25 +29,27 @@ pub(crate) fn txn(call: &CommandCall) -> Result<(), CliFailure> {
     let [] = call.exact_arguments("txn command does not accept argument")?;
     let client = call.client()?;
     let mut lines = stdin().lock();
-    let txn = read(&mut lines, &|prompt| match call.flags.bool("interactive") {
-        true => write_stdout(format!("{prompt}\n").as_bytes()),
-        false => Ok(()),
-    })?;
+    let txn =
+        read(&mut lines, kv::warn_and_pause, &|prompt| match call.flags.bool("interactive") {
+            true => write_stdout(format!("{prompt}\n").as_bytes()),
+            false => Ok(()),
+        })?;
     let response = call.request(client.txn(txn))?;
     call.show(Printable::Txn(&response))
 }
 
 /// Reads a transaction. Calls `prompt` with the title of each section before reading it.
-fn read(
+pub(crate) fn read(
     input: &mut impl BufRead,
+    warn: kv::RangeWarning,
     prompt: &impl Fn(&str) -> Result<(), CliFailure>,
 ) -> Result<Txn, CliFailure> {
     prompt("compares:")?;
     let compares = read_section(input, parser::parse_compare)?;
     prompt("success requests (get, put, del):")?;
-    let success: Vec<Operation> = read_section(input, parser::parse_operation)?;
+    let success: Vec<Operation> = read_section(input, |line| parser::parse_operation(line, warn))?;
     prompt("failure requests (get, put, del):")?;
-    let failure = read_section(input, parser::parse_operation)?;
+    let failure = read_section(input, |line| parser::parse_operation(line, warn))?;
     Ok(Txn::new().when(compares).then(success).otherwise(failure))
 }
 

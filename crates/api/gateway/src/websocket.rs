@@ -24,7 +24,7 @@ use port::text_response;
 use proto::{Method, Reason};
 use services::{Connection, PayloadKind, Unsent, status};
 use sha1::{Digest, Sha1};
-use tokio::io::{self, AsyncWriteExt};
+use tokio::io::{self, AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -134,7 +134,7 @@ fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
 
 /// Returns the auth token. As in etcd, it comes from the `token` cookie, or else from the list of
 /// subprotocols.
-fn token(headers: &HeaderMap) -> Option<HeaderValue> {
+pub(crate) fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookie =
         header_items(headers, header::COOKIE, b';').find_map(|item| item.strip_prefix(b"token="));
     let protocols = header_items(headers, header::SEC_WEBSOCKET_PROTOCOL, b',');
@@ -175,12 +175,7 @@ impl WebSocketCall {
         let holder = self.connection.budget.holder().cloned();
         let upgraded = MeteredSocket::new(upgraded, Arc::clone(&pending_bytes), holder);
         let bytes_max = text_bytes_max(&self.grpc);
-        let config = WebSocketConfig::default()
-            .read_buffer_size(READ_BUFFER_BYTES)
-            .max_frame_size(Some(bytes_max))
-            .max_message_size(Some(bytes_max));
-        let mut socket =
-            GatewayWebSocket::from_raw_socket(upgraded, Role::Server, Some(config)).await;
+        let mut socket = open(upgraded, bytes_max).await;
         // The handshake response may still be buffered.
         socket.flush().await?;
         // Apply backpressure: the socket is read only as fast as the call consumes messages.
@@ -269,6 +264,18 @@ impl WebSocketCall {
     }
 }
 
+/// Opens the server's side of a WebSocket that accepts messages of up to `bytes_max`.
+pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(
+    socket: S,
+    bytes_max: usize,
+) -> WebSocketStream<S> {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(READ_BUFFER_BYTES)
+        .max_frame_size(Some(bytes_max))
+        .max_message_size(Some(bytes_max));
+    WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await
+}
+
 /// Sends `text` as one fragmented message. After an error the message is left incomplete, so the
 /// client uses none of it.
 async fn send_in_fragments(
@@ -287,7 +294,7 @@ async fn send_in_fragments(
 
 /// Forwards incoming messages to the call until the client closes the WebSocket. tungstenite
 /// responds to pings.
-async fn receive(
+pub(crate) async fn receive(
     mut incoming: impl Stream<Item = Result<Message, Error>> + Unpin,
     requests: &mpsc::Sender<Bytes>,
     pending_bytes: &AtomicUsize,

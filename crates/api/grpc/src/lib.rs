@@ -27,6 +27,8 @@ mod compression;
 mod dispatch;
 mod errors;
 mod frames;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod gzip;
 mod messages;
 mod monitor;

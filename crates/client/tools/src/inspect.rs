@@ -10,6 +10,8 @@ mod diff;
 mod encryption_keys;
 mod error;
 mod export;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod history;
 mod import;
 mod json;

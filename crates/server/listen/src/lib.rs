@@ -34,6 +34,8 @@ mod authority;
 mod closing;
 mod coalescing;
 mod escaping;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod handshake;
 mod head_timer;
 mod requests;

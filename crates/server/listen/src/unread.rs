@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 use self::frames::{FRAME_OVERHEAD_BYTES, FrameTracker, HEADER_OVERHEAD_BYTES};
 
-mod frames;
+pub(crate) mod frames;
 
 /// This many unread bytes per connection, and header bytes per request, are covered by the fixed
 /// charges for connections and requests. Ordinary requests therefore do not update the memory

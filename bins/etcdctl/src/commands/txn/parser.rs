@@ -92,7 +92,10 @@ impl std::fmt::Display for Operands {
 }
 
 /// Parses an operation.
-pub(super) fn parse_operation(line: &[u8]) -> Result<Operation, CliFailure> {
+pub(super) fn parse_operation(
+    line: &[u8],
+    warn: kv::RangeWarning,
+) -> Result<Operation, CliFailure> {
     let line_text = String::from_utf8_lossy(line);
     let words = split_words(line)?;
     let [name, rest @ ..] = &words[..] else {
@@ -115,7 +118,7 @@ pub(super) fn parse_operation(line: &[u8]) -> Result<Operation, CliFailure> {
         b"get" => Ok(kv::parse_get(&parse(&kv::GET_FLAGS[..kv::GET_FLAGS.len() - 1])?)?.into()),
         // Standard input holds the transaction, so `put` cannot read its value from there.
         b"put" => Ok(kv::parse_put(&parse(&kv::PUT_FLAGS)?, &[])?.into()),
-        b"del" => Ok(kv::parse_delete(&parse(&kv::DEL_FLAGS)?)?.into()),
+        b"del" => Ok(kv::parse_delete(&parse(&kv::DEL_FLAGS)?, warn)?.into()),
         _ => Err(CliFailure::invalid_input(format!("invalid txn request: {line_text}"))),
     }
 }

@@ -7,7 +7,7 @@ use super::read;
 use crate::failure::{CliFailure, ExitKind};
 
 fn read_txn(input: &str) -> Result<Txn, CliFailure> {
-    read(&mut input.as_bytes(), &|_| Ok(()))
+    read(&mut input.as_bytes(), |_, _| (), &|_| Ok(()))
 }
 
 fn error_message<T: std::fmt::Debug>(result: Result<T, CliFailure>) -> String {
@@ -74,7 +74,7 @@ fn invalid_comparisons_fail_with_etcds_messages() {
 
 #[test]
 fn operations_are_parsed_like_command_lines() {
-    let read = |line: &str| parse_operation(line.as_bytes());
+    let read = |line: &str| parse_operation(line.as_bytes(), |_, _| ());
     let expect = |line: &str, expected: Operation| assert_eq!(read(line), Ok(expected), "{line}");
     expect("put k1 -- -v", Put::new("k1", "-v").into());
     expect("put\tk1 \"x\\ny\" --prev-kv", Put::new("k1", "x\ny").with_previous().into());

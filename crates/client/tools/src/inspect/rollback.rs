@@ -11,7 +11,7 @@
 //! history. Large plans are stored on disk, and accessed with blocking I/O.
 
 mod apply;
-mod file;
+pub(super) mod file;
 mod order;
 mod plan;
 

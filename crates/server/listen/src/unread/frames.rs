@@ -19,13 +19,13 @@ const DATA: u8 = 0;
 
 /// Tracks frame boundaries on a connection, and totals what has been received.
 #[derive(Debug, Default)]
-pub(super) struct FrameTracker {
+pub(crate) struct FrameTracker {
     /// The payload bytes of DATA frames, or all bytes for HTTP/1. `UnreadTracker` subtracts the
     /// bytes that are consumed.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The memory that flow control does not limit: trailers, and [`FRAME_OVERHEAD_BYTES`] per DATA
     /// frame. `UnreadTracker` subtracts from this too.
-    pub(super) overhead: usize,
+    pub(crate) overhead: usize,
     /// How many bytes of the preface have arrived.
     preface_bytes: usize,
     pub(super) is_http1: bool,
@@ -41,18 +41,18 @@ pub(super) struct FrameTracker {
 }
 
 impl FrameTracker {
-    pub(super) fn is_http2(&self) -> bool {
+    pub(crate) fn is_http2(&self) -> bool {
         self.preface_bytes == PREFACE.len()
     }
 
     /// Returns the worst-case memory for the unfinished header block. In HPACK, a single byte can
     /// encode a whole header.
-    pub(super) fn unfinished_header_bytes(&self) -> usize {
+    pub(crate) fn unfinished_header_bytes(&self) -> usize {
         self.block_bytes.saturating_mul(HEADER_OVERHEAD_BYTES).min(BLOCK_BYTES_MAX)
     }
 
     /// Advances over the next bytes received on the connection.
-    pub(super) fn advance(&mut self, mut bytes: &[u8]) {
+    pub(crate) fn advance(&mut self, mut bytes: &[u8]) {
         if !self.is_http2() {
             let size = bytes.len().min(PREFACE.len() - self.preface_bytes);
             self.is_http1 |= !PREFACE[self.preface_bytes..].starts_with(&bytes[..size]);

@@ -391,7 +391,7 @@ impl RollbackPlan {
 
     /// Loads a plan and counts its writes. This reads the whole file, so that corruption is
     /// detected before the first write.
-    fn from_file(mut file: PlanFile) -> Result<Self, RollbackError> {
+    pub(crate) fn from_file(mut file: PlanFile) -> Result<Self, RollbackError> {
         let mut frames = file.read()?;
         let header: PlanHeader = frames.next()?.ok_or(RollbackError::Damaged)?;
         let mut order =
