@@ -24,6 +24,10 @@ const CUSTOM_RESOURCES: GoPackage = SharedServer("integration");
 /// Its `conversion` package.
 const CONVERSION_WEBHOOKS: GoPackage = SharedServer("conversion");
 
+/// A part of the name of some tests that skip themselves without a message, and their reason.
+const SILENT_SKIPS: (&str, &str) =
+    ("List_with_limit_at_resource_version_0", "the watch cache ignores this limit by design");
+
 #[test]
 fn the_storage_tests_pass() {
     compare_with_etcd(STORE);
@@ -76,6 +80,9 @@ fn compare_with_etcd(package: GoPackage) {
     for test in etcd.verdicts.keys().filter(|test| !required.contains(&test.as_str())) {
         let (theirs, ours) = (etcd.describe(test), etcdd.describe(test));
         report += &match theirs == ours {
+            true if test.contains(SILENT_SKIPS.0) => {
+                format!("  {test}: {theirs} {}\n", SILENT_SKIPS.1)
+            }
             true => format!("  {test}: {theirs}\n"),
             false => format!("  {test}: on etcd: {theirs}; on etcdd: {ours}\n"),
         };
