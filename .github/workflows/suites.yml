@@ -27,6 +27,7 @@ jobs:
           - chaos
           - simulator
           - components
+          - sanitizer
           - features
           - load
           - migration
@@ -38,3 +39,8 @@ jobs:
     uses: ./.github/workflows/test.yml
     with:
       command: cargo xtask test ${{ matrix.suite }}
+
+  advisories:
+    uses: ./.github/workflows/test.yml
+    with:
+      command: cargo xtask advisories

@@ -4,6 +4,7 @@
 
 mod bench;
 mod build;
+mod dependencies;
 mod dist;
 mod features;
 mod fuzz;
@@ -12,6 +13,7 @@ mod integration;
 mod nemesis;
 mod packages;
 mod pgo;
+mod sanitizer;
 mod scratch;
 mod selection;
 mod semver;
@@ -28,7 +30,12 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 14] = [
+const TASKS: [Task; 15] = [
+    Task {
+        name: "advisories",
+        summary: dependencies::SUMMARY,
+        run: dependencies::check_advisories,
+    },
     Task { name: "bench", summary: bench::SUMMARY, run: bench::run },
     Task { name: "dist", summary: dist::SUMMARY, run: dist::run },
     Task { name: "features", summary: features::SUMMARY, run: features::run },

@@ -11,7 +11,7 @@ use crate::build::{cargo, io_error, run_command, target, workspace_root};
 use crate::integration::Artifacts::{Image, ImageAndPackages};
 use crate::selection::PackageSet;
 use crate::selection::ServerBuild::{self, AllComponents, Debug, Planted, Release};
-use crate::{features, nemesis, sim};
+use crate::{dependencies, features, fuzz, nemesis, sanitizer, sim};
 
 pub(crate) struct Suite {
     pub(crate) name: &'static str,
@@ -190,6 +190,15 @@ pub(crate) const SUITES: &[Suite] = &[
         ],
     },
     Suite {
+        name: "sanitizer",
+        about: "the crates with unsafe code, and all fuzz targets, under AddressSanitizer",
+        tools: "compilers x509",
+        steps: &[
+            Check("unsafe code", sanitizer::test),
+            Check("fuzz targets", fuzz::briefly_with_sanitizer),
+        ],
+    },
+    Suite {
         name: "features",
         about: "feature combinations, the custom server and the API documentation",
         tools: "compilers",
@@ -336,12 +345,10 @@ fn control_plane() -> Result<Command, String> {
 }
 
 fn linters() -> Result<(), String> {
-    let tool = |path: &str| Command::new(harness::tools_dir().join(path));
-    let checks =
-        ["--locked", "--workspace", "--log-level=error", "check", "bans", "licenses", "sources"];
-    run_command(tool("cargo-deny/bin/cargo-deny").args(checks))?;
+    dependencies::check(&["bans", "licenses", "sources"])?;
     let directory = workspace_root().join(".github/workflows");
     let entries = directory.read_dir().and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let entries = entries.map_err(|error| io_error("reading", &directory, &error))?;
-    run_command(tool("actionlint/actionlint").args(entries.iter().map(|entry| entry.path())))
+    let mut actionlint = Command::new(harness::tools_dir().join("actionlint/actionlint"));
+    run_command(actionlint.args(entries.iter().map(|entry| entry.path())))
 }

@@ -62,4 +62,19 @@ mod tests {
             0
         );
     }
+
+    #[test]
+    fn the_sanitizer_suite_has_each_package_with_unsafe_code() {
+        let metadata = crate::build::metadata().expect("Cargo can read the workspace");
+        for package in &metadata.packages {
+            let dir = package.manifest_path.parent().expect("a manifest is in a directory");
+            let has_unsafe =
+                UNSAFE.iter().any(|(path, _)| metadata.workspace_root.join(path).starts_with(dir));
+            assert_eq!(
+                has_unsafe,
+                crate::sanitizer::PACKAGES.contains(&package.name.as_str()),
+                "{dir}"
+            );
+        }
+    }
 }
