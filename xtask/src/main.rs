@@ -10,6 +10,7 @@ mod features;
 mod fuzz;
 mod image;
 mod integration;
+mod mutants;
 mod nemesis;
 mod packages;
 mod pgo;
@@ -30,7 +31,7 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 15] = [
+const TASKS: [Task; 16] = [
     Task {
         name: "advisories",
         summary: dependencies::SUMMARY,
@@ -43,6 +44,7 @@ const TASKS: [Task; 15] = [
     Task { name: "image", summary: image::SUMMARY, run: image::run },
     Task { name: "integration", summary: integration::SUMMARY, run: integration::run },
     Task { name: "licenses", summary: dist::licenses::SUMMARY, run: dist::licenses::run },
+    Task { name: "mutants", summary: mutants::SUMMARY, run: mutants::run },
     Task { name: "nemesis", summary: nemesis::SUMMARY, run: nemesis::run },
     Task { name: "packages", summary: packages::SUMMARY, run: packages::run },
     Task { name: "pgo", summary: pgo::SUMMARY, run: pgo::run },
