@@ -65,8 +65,8 @@ struct DisasterRun<'a> {
     now: u64,
     /// Whether the members use the autopilot, with which the force flag takes effect only once.
     has_autopilot: bool,
-    /// The histories that have detected a restored copy of themselves while they had a quorum.
-    survivors: BTreeSet<u64>,
+    /// Pairs of a history and a restore of it that it has detected while it had a quorum.
+    survivors: BTreeSet<(u64, u64)>,
 }
 
 /// A machine. Its index in `hosts` serves as its peer URL and its member ID.

@@ -199,7 +199,7 @@ impl DisasterRun<'_> {
             return Ok(());
         }
         let pair = (self.disk(at).history, self.disk(peer).history);
-        self.survivors.insert(pair.0);
+        self.survivors.insert(pair);
         self.tally.count("disaster: restore survived");
         for (side, other) in [(at, peer), (peer, at)] {
             self.disk_mut(side).survived.insert(pair);

@@ -198,16 +198,14 @@ impl DisasterRun<'_> {
                 && self.disk(peer).history == own.history
                 && self.quorum_of(peer).is_some()
         };
-        let may_coexist =
-            self.survivors.contains(&own.history) || (0..MACHINES).any(has_live_quorum);
+        let may_coexist = self.survivors.iter().any(|(source, _)| *source == own.history)
+            || (0..MACHINES).any(has_live_quorum);
         for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
             let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
             // A restore that has coexisted with its working source does not fence earlier histories
-            // either.
-            let has_coexisted = || {
-                let restored = self.disk(peer);
-                restored.survived.iter().any(|(_, history)| *history == restored.history)
-            };
+            // either. This member can have learned that from a third one, which may be gone by now.
+            let has_coexisted =
+                || self.survivors.iter().any(|(_, restore)| *restore == self.disk(peer).history);
             let is_exempt = || may_coexist || has_coexisted();
             ensure!(
                 cause.is_none_or(|cause| cause != ForkCause::Forced && is_exempt()),
