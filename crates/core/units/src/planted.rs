@@ -2,7 +2,7 @@
 //! simulator must detect most of them. It does not run the API layer, so bugs whose names begin
 //! with `Api` are instead detected in a real cluster, by `cargo xtask nemesis planted`.
 //!
-//! Only those two test tools enable the `planted` feature. Without it, [`injected_bug!`] is the
+//! Only test builds enable the `planted` feature. Without it, [`injected_bug!`] is the
 //! constant `false`, and the compiler removes the faulty code. With it, one bug at a time can be
 //! switched on for the whole process.
 //!
