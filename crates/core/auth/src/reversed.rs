@@ -176,4 +176,12 @@ mod tests {
         assert!(!tree_of_prefixes("bc").permits(b"/c/old", b"/a/old"));
         assert!(!tree_of_prefixes("ab").permits(b"/c/old", b"/b/old"));
     }
+
+    #[test]
+    fn a_permission_includes_its_first_key_and_excludes_its_end() {
+        let tree = tree_of_prefixes("b");
+        assert!(tree.permits(b"/b/", b"/"));
+        assert!(!tree.permits(b"/b0", b"/"));
+        assert!(!tree_of_prefixes("bc").permits(b"/c/old", b"/b/"));
+    }
 }

@@ -149,3 +149,22 @@ impl InFlightCheckpoints {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revoked_lease_is_forgotten_only_beyond_the_limit() {
+        let (mut in_flight, live_leases) = (InFlightCheckpoints::default(), 3);
+        for id in (0..).take(REVOKED_MAX + live_leases + 2).map(LeaseId) {
+            assert!(in_flight.try_start_checkpoint(id));
+        }
+        in_flight.request_removal(Time::ZERO, LeaseId(0));
+        let is_tracked = [0, 1, 2].map(LeaseId).map(|id| {
+            in_flight.record_revoked(id, live_leases);
+            in_flight.has_checkpoint(id)
+        });
+        assert_eq!((is_tracked, in_flight.deadline()), ([false, false, true], None));
+    }
+}

@@ -126,6 +126,19 @@ fn a_lease_whose_deadline_passed_during_a_pause_can_be_renewed() {
 }
 
 #[test]
+fn a_pause_extends_the_previous_one_only_while_that_is_in_effect() {
+    // The first pause is in effect until one election timeout after its end.
+    for (second_start, outcome) in
+        [(7_999, RenewalOutcome::Renewed { ttl_s: 5 }), (8_000, RenewalOutcome::Expired)]
+    {
+        let mut lessor = leader(CONFIG, &[5]);
+        lessor.record_pause(at(4_000), at(7_000));
+        lessor.record_pause(at(second_start), at(9_000));
+        assert_eq!(lessor.renew(at(9_100), LeaseId(1)), outcome);
+    }
+}
+
+#[test]
 fn only_the_leader_renews_and_expires() {
     let mut lessor = Lessor::new(CONFIG);
     lessor.grant(at(0), LeaseId(1), 5).unwrap();

@@ -57,7 +57,7 @@ impl Reader<'_> {
     /// Picks keys that are evenly spread over the interval. A key's *rank* is its index within the
     /// interval. The store's `fences` hold the newest key count for each block of adjacent keys, so
     /// only the blocks that contain a picked rank are scanned.
-    fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
+    pub(crate) fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
         let fences = &self.store.fences;
         let mut sample_ranks = sample_ranks(self.count(interval, self.newest())?).peekable();
         let first = fences.block(interval.start());
@@ -96,7 +96,7 @@ fn ascending(projection: Projection) -> Walk {
 /// Returns the ranks of the keys to sample: one from each of [`SAMPLE_KEYS`] equal strata. The
 /// offset within a stratum varies, because sizes are often periodic, as in `1/data`, `1/owner`,
 /// `2/data`.
-fn sample_ranks(key_count: u64) -> impl Iterator<Item = u64> {
+pub(crate) fn sample_ranks(key_count: u64) -> impl Iterator<Item = u64> {
     /// 2⁶⁴ divided by the golden ratio. Multiplying by it scatters small numbers.
     const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
     (0..SAMPLE_KEYS).filter_map(move |stratum| {

@@ -64,3 +64,30 @@ fn cost(changes: &Changes) -> usize {
     const OVERHEAD: usize = 128;
     OVERHEAD + changes.events.iter().map(mvcc::Event::memory).sum::<usize>()
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use bytes::Bytes;
+    use mvcc::{Event, EventKind, Previous};
+
+    use super::*;
+
+    #[test]
+    fn the_ring_keeps_the_newest_revisions_that_fit() {
+        let (key, encoded) = (Bytes::new(), Bytes::from_static(&[0; 500]));
+        let event =
+            Event { key, kind: EventKind::Put, create: true, encoded, previous: Previous::None };
+        let revision_bytes = 128 + 2 * event.memory();
+        for (bytes_max, oldest) in [(3 * revision_bytes, 7), (3 * revision_bytes - 1, 8)] {
+            let mut ring = ChangeRing::new(bytes_max);
+            for revision in (2..10).map(Revision) {
+                ring.push(Arc::new(Changes { revision, events: alloc::vec![event.clone(); 2] }));
+            }
+            assert!(!ring.covers(Revision(oldest - 1)));
+            let kept = ring.changes_from(Revision(oldest)).map(|changes| changes.revision.0);
+            assert_eq!(Vec::from_iter(kept), Vec::from_iter(oldest..10));
+        }
+    }
+}

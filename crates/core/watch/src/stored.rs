@@ -182,3 +182,54 @@ impl PinnedSnapshots {
 pub(crate) fn has_revision(snapshot: &Snapshot, revision: Revision) -> bool {
     (snapshot.compacted()..=snapshot.revision()).contains(&revision)
 }
+
+#[cfg(test)]
+mod tests {
+    use backend::{Backend, MemBackend, MemDisk};
+    use mvcc::{Group, Heads};
+    use units::LeaseId;
+
+    use super::*;
+
+    /// Returns a revision that puts 20 keys, of which four fill a batch, and a reference to the
+    /// events of all but its first and last key.
+    fn large_revision() -> (Snapshot, StoredEvents) {
+        let engine = MemBackend::open(&MemDisk::new()).unwrap();
+        let mut group = Group::new(&Snapshot::open(engine.view()).unwrap(), Heads::new());
+        for key in 1..=20 {
+            group.put(&[key].to_vec().into(), &[0; BATCH_BYTES / 4], LeaseId::NONE).unwrap();
+        }
+        group.end();
+        engine.write(group.finish().0).unwrap();
+        let events = StoredEvents {
+            revision: Revision(2),
+            span: EventSpan { first: 1, last: 18, count: 18 },
+            interval: Interval::all(),
+            filters: Filters::default(),
+            pinned: Weak::new(),
+        };
+        (Snapshot::open(engine.view()).unwrap(), events)
+    }
+
+    #[test]
+    fn stored_events_are_read_in_bounded_batches_from_any_position() {
+        let (snapshot, events) = large_revision();
+        assert_eq!(events.read_batch(&snapshot, 1).unwrap().len(), 4);
+        for (position, first_key) in [(0, 2), (7, 8), (18, 19), (19, 20)] {
+            let read = events.read(&snapshot, position).map(Result::unwrap);
+            let expected = (first_key..20).map(|key| (usize::from(key), key));
+            assert!(read.map(|(resume_at, event)| (resume_at, event.key[0])).eq(expected));
+        }
+    }
+
+    #[test]
+    fn pinned_snapshots_are_limited_in_number_and_in_time() {
+        let (snapshot, mut pinned) = (large_revision().0, PinnedSnapshots::default());
+        let times = [1, 2, 3].map(|seconds| Time(Duration::from_secs(seconds)));
+        let pins = times.map(|now| pinned.pin(now, snapshot.clone()));
+        assert_eq!(pins.each_ref().map(Weak::strong_count), [0, 1, 1]);
+        assert_eq!(pinned.deadline(), Some(times[1] + PIN_TIME_MAX));
+        pinned.release_expired(times[1] + PIN_TIME_MAX);
+        assert_eq!(pins.each_ref().map(Weak::strong_count), [0, 0, 1]);
+    }
+}

@@ -136,3 +136,34 @@ impl StreamState {
         Some(id)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_queue(responses: usize, bytes: usize) -> StreamState {
+        StreamState { queued_responses: responses, bytes, ..StreamState::default() }
+    }
+
+    #[test]
+    fn a_queue_is_full_at_128_responses_or_four_mebibytes() {
+        let queues = [with_queue(127, (4 << 20) - 1), with_queue(128, 0), with_queue(1, 4 << 20)];
+        assert_eq!(queues.each_ref().map(StreamState::has_room), [true, false, false]);
+        let has_room = |total| {
+            let queued = QueuedBytes { total, limit: 100 };
+            queues.each_ref().map(|stream| stream.has_room_for_live_events(queued))
+        };
+        assert_eq!([49, 50].map(has_room), [[true, false, true], [false; 3]]);
+    }
+
+    #[test]
+    fn memory_pressure_shrinks_queues_and_responses_to_a_minimum() {
+        let (limit, minimum) = (8 << 20, 32 << 10);
+        let queued = |total| QueuedBytes { total, limit };
+        let has_room = |(bytes, total)| with_queue(1, bytes).has_room_for_events(queued(total));
+        let cases = [(minimum, limit - 1), (minimum - 1, limit), (minimum, limit)];
+        assert_eq!(cases.map(has_room), [true, true, false]);
+        let steps = [0, limit - 100_000, limit].map(|total| queued(total).step_bytes_max());
+        assert_eq!(steps, [1 << 20, 100_000, minimum]);
+    }
+}

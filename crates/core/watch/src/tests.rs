@@ -1,5 +1,7 @@
 //! Tests that the watch hub behaves like etcd's watch service.
 
+mod engine_reads;
+
 use alloc::string::String;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
@@ -129,11 +131,11 @@ impl World {
         self.handle(Event::Changed { changes: vec![changes] });
     }
 
-    /// Deletes the keys `b` to `d` in revision 2, as a large revision whose events are not in
-    /// memory. Returns a weak reference that stays alive while the hub pins the revision's
-    /// snapshot.
+    /// Deletes the keys `b` to `d`, as a large revision whose events are not in memory. Returns a
+    /// weak reference that stays alive while the hub pins the revision's snapshot.
     fn apply_large_delete(&mut self) -> Weak<mvcc::Store> {
-        let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
+        let revision = Revision(2 + i64::try_from(self.history.len()).unwrap());
+        let (lowest, highest) = ("b".into(), "d".into());
         let events = ["b", "c", "d"].map(|key| event(key, Delete)).into();
         self.history.push(Arc::new(Changes { revision, events }));
         let view = MemBackend::open(&MemDisk::new()).unwrap().view();
@@ -520,6 +522,29 @@ fn periodic_progress_goes_to_idle_watchers_that_asked_for_it() {
 }
 
 #[test]
+fn the_progress_timers_of_streams_are_spread_over_a_tenth_of_the_interval() {
+    let mut world = World::new();
+    for stream in (100..300).map(StreamId) {
+        world.handle(Event::Open { stream });
+        world.handle(Event::Create {
+            stream,
+            create: Create { progress: true, ..create("a", "", 0) },
+        });
+    }
+    let mut deadlines = Vec::new();
+    while let Some(at) = world.hub.deadline().filter(|at| at.0 < 2 * PROGRESS_INTERVAL) {
+        deadlines.push(at.0);
+        world.hub.handle_timeout(at);
+    }
+    // The jitter has 100 values, of which 200 random draws meet about 87.
+    let allowed = PROGRESS_INTERVAL..PROGRESS_INTERVAL * 11 / 10;
+    assert!(
+        deadlines.iter().all(|at| allowed.contains(at)) && deadlines.len() > 75,
+        "{deadlines:?}"
+    );
+}
+
+#[test]
 fn after_a_snapshot_watchers_read_missed_changes_from_the_engine() {
     let mut world = World::new();
     world.create(create("a", "", 0));
@@ -694,6 +719,19 @@ fn a_compaction_right_after_a_large_revision_ends_no_watcher_that_was_live() {
     world.create(create("a", "", 3));
     world.catch_up();
     assert_eq!(world.take_responses(), ["3 created (4)", "3 compacted 4 (0)"]);
+}
+
+#[test]
+fn a_watcher_that_is_behind_keeps_the_snapshots_of_two_large_revisions() {
+    let mut world = World::new();
+    world.create(create("b", "", 0));
+    let pinned = [world.apply_large_delete(), world.apply_large_delete()];
+    world.put("a");
+    world.compact(4);
+    assert_eq!(pinned.each_ref().map(Weak::strong_count), [1, 1]);
+    world.catch_up();
+    assert_eq!(world.take_responses(), ["0 created (1)", "0 delete b@2 (4)", "0 delete b@3 (4)"]);
+    assert_eq!(pinned.each_ref().map(Weak::strong_count), [0, 0]);
 }
 
 #[test]

@@ -3,72 +3,16 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
-use core::sync::atomic::{AtomicUsize, Ordering};
 
-use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
+use backend::{Direction, Projection};
 use bytes::Bytes;
 use units::{LeaseId, Revision};
 
+use super::counting_view::CountingView;
 use super::world::{World, decode, delete, interval, put};
-use crate::tables::{HEADS, REVISIONS};
-use crate::{Group, Heads, Interval, Snapshot, Walk};
-
-/// A view that counts the records that are read from it.
-struct CountingView {
-    view: Arc<dyn View>,
-    heads: AtomicUsize,
-    versions: AtomicUsize,
-}
-
-impl CountingView {
-    /// Wraps the world's newest view. Returns the counting view, and a snapshot that reads through
-    /// it.
-    fn wrap(world: &World) -> (Arc<Self>, Snapshot) {
-        let view = world.snapshot.view().clone();
-        let this = Arc::new(Self { view, heads: 0.into(), versions: 0.into() });
-        let snapshot = Snapshot::new(this.clone(), world.snapshot.store().clone());
-        (this, snapshot)
-    }
-
-    fn count_read(&self, table: Table) {
-        let counter = match table {
-            HEADS => &self.heads,
-            REVISIONS => &self.versions,
-            _ => return,
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Returns the number of heads and of versions read since the last call.
-    fn take_counts(&self) -> (usize, usize) {
-        let take = |counter: &AtomicUsize| counter.swap(0, Ordering::Relaxed);
-        (take(&self.heads), take(&self.versions))
-    }
-}
-
-impl View for CountingView {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        self.count_read(table);
-        self.view.get(table, key)
-    }
-
-    fn scan(
-        &self,
-        table: Table,
-        bounds: Bounds<'_>,
-        direction: Direction,
-        projection: Projection,
-        visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
-    ) -> Result<(), Fault> {
-        self.view.scan(table, bounds, direction, projection, &mut |key, value| {
-            self.count_read(table);
-            visit(key, value)
-        })
-    }
-}
+use crate::{Group, Heads, Interval, Walk};
 
 fn put_command(group: &mut Group, key: &'static str, value: &[u8]) {
     group.put(&Bytes::from(key), value, LeaseId::NONE).expect("no faults");
@@ -171,6 +115,35 @@ fn a_scan_does_not_read_ahead_beyond_its_limit() {
     assert_eq!((all, counting.take_counts()), (40, (40, 0)), "a scan of keys reads no versions");
 }
 
+/// The buffer holds three records, and stops fetching at 1,500 bytes.
+#[test]
+fn read_ahead_is_limited_in_bytes_and_grows_beyond_the_first_window() {
+    // Versions that are over eight revisions apart are looked up, and the others are scanned.
+    for revisions_between in [0, 8] {
+        // The size of the values, the expected and the consumed records, and the versions read.
+        for (value_bytes, ahead, consumed, read) in
+            [(1_500, 3, 1, 1), (800, 3, 1, 2), (600, 3, 1, 3), (600, 1, 2, 3), (600, 1, 4, 6)]
+        {
+            let mut world = World::new();
+            for key in ["a", "b", "c", "d", "e", "f", "g"] {
+                world.run(&[put(key, &"v".repeat(value_bytes))]);
+                world.put_each("z", &[""; 8][..revisions_between]);
+            }
+            let (counting, snapshot) = CountingView::wrap(&world);
+            let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead };
+            let mut remaining = consumed;
+            let mut visit = |_: crate::ScannedRecord<'_>| {
+                remaining -= 1;
+                if remaining > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            };
+            let (reader, keys) = (snapshot.reader(), Interval::all());
+            reader.scan(&keys, reader.newest(), walk, &mut visit).expect("no faults");
+            let case = (revisions_between, value_bytes, ahead, consumed);
+            assert_eq!(counting.take_counts().1, read, "{case:?}");
+        }
+    }
+}
+
 #[test]
 fn small_values_are_inlined_even_if_larger_ones_exceed_the_budget() {
     let mut world = World::new();
@@ -192,16 +165,18 @@ fn a_store_just_over_the_inline_budget_still_inlines_most_overwrites() {
     let mut world = World::new();
     // Each record is 13 bytes, so 15 of these 20 fit in the inline budget.
     let keys: Vec<String> = (0..20).map(|number| format!("{number:02}")).collect();
-    for key in keys.iter().chain(&keys) {
-        world.run(&[put(key, "1")]);
-    }
-    let (counting, snapshot) = CountingView::wrap(&world);
-    let reader = snapshot.reader();
-    for key in &keys {
-        assert!(reader.get(key.as_bytes(), reader.newest()).expect("no faults").is_some());
-    }
-    let (_, versions) = counting.take_counts();
-    assert!((4..=6).contains(&versions), "{versions} keys have no copy");
+    let mut put_all_and_count_pointers = || {
+        keys.iter().for_each(|key| _ = world.run(&[put(key, "1")]));
+        let (counting, snapshot) = CountingView::wrap(&world);
+        let reader = snapshot.reader();
+        for key in &keys {
+            assert!(reader.get(key.as_bytes(), reader.newest()).expect("no faults").is_some());
+        }
+        counting.take_counts().1
+    };
+    assert_eq!(put_all_and_count_pointers(), 4, "no key is created inline beyond the budget");
+    let pointers = put_all_and_count_pointers();
+    assert!((4..=6).contains(&pointers), "{pointers} keys have no copy");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::world::{SMALL_BUDGET, World, decode, interval};
 use crate::tables::{HEADS, KeyHead, REVISIONS};
 use crate::{
     Budget, Compaction, EventKind, Hash, HashCache, HashScope, Interval, RevisionKey, Snapshot,
+    Stored,
 };
 
 #[test]
@@ -21,6 +22,34 @@ fn random_histories_match_the_model() {
         for _ in 0..50 {
             random_step(&mut rng, &mut world, &mut model);
             check(&mut rng, &world, &model);
+        }
+    }
+}
+
+#[test]
+fn an_imported_history_matches_the_model() {
+    for seed in 0..8 {
+        let mut rng = TestRng::new(seed);
+        let (mut source, mut model) = (World::new(), Model::new());
+        (0..50).for_each(|_| random_step(&mut rng, &mut source, &mut model));
+        while !source.compact_step(SMALL_BUDGET) {}
+        let mut world = World::new();
+        let mut group = world.group();
+        let mut import = |key: &[u8], value: &[u8]| {
+            let stored = Stored::read(key, value.to_vec().into()).expect("it is valid");
+            let inserted = group.insert(&stored).expect("no faults").expect("it has a record");
+            let (table, key, value) = inserted.version;
+            group.tables_mut().put(table, key, value);
+            backend::Step::Next
+        };
+        source.snapshot.each_stored(&mut import).expect("no faults");
+        group.set_compacted(Revision(model.compacted), Revision(model.compacted));
+        world.commit(group);
+        world.snapshot = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
+        assert_eq!(world.snapshot.size(), source.snapshot.size());
+        for _ in 0..5 {
+            check(&mut rng, &world, &model);
+            random_step(&mut rng, &mut world, &mut model);
         }
     }
 }
@@ -161,6 +190,12 @@ fn check_reads(rng: &mut TestRng, world: &World, model: &Model, at: i64) {
     let some = world.scan_some(&keys, at, Direction::Ascending, 2);
     assert_eq!(some[..], expected[..expected.len().min(2)]);
     assert_eq!(world.get(&start, at).as_ref(), model.at(at).get(&start));
+    let meta = world.snapshot.reader().meta(&start).expect("no faults");
+    let newest = model.at(model.revision()).get(&start);
+    assert_eq!(
+        meta.map(|meta| (meta.create.0, meta.modified.0, meta.version, meta.lease.0)),
+        newest.map(|kv| (kv.create_revision, kv.mod_revision, kv.version, kv.lease))
+    );
 }
 
 fn check_hash(world: &World, model: &Model, at: i64) {
@@ -190,6 +225,10 @@ fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
             assert_eq!(event.create, !change.tombstone && change.kv.version == 1);
             let previous = world.snapshot.previous(changes.revision, event).expect("no faults");
             let before = model.at(change.main - 1).get(&change.kv.key[..]);
+            assert_eq!(previous.map(|kv| decode(&kv)).as_ref(), before);
+            let mut resolved = event.clone();
+            world.snapshot.resolve_previous(changes.revision, &mut resolved).expect("no faults");
+            let previous = world.snapshot.previous(changes.revision, &resolved).expect("no faults");
             assert_eq!(previous.map(|kv| decode(&kv)).as_ref(), before);
         }
     }

@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 
 use backend::{Backend, Direction, MemBackend, MemDisk, Projection};
 use bytes::Bytes;
@@ -35,6 +35,20 @@ pub(super) fn interval(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> Interval
     Interval::new(Bytes::copy_from_slice(key.as_ref()), Bytes::copy_from_slice(end.as_ref()))
 }
 
+/// Returns one of 8,100 ascending keys. They have two bytes, so that they are not folded.
+pub(super) fn numbered_key(index: usize) -> String {
+    let digit = |value| char::from(b'!' + u8::try_from(value).expect("the index is small"));
+    String::from_iter([digit(index / 90), digit(index % 90)])
+}
+
+pub(super) fn numbered_interval(indexes: Range<usize>) -> Interval {
+    interval(numbered_key(indexes.start), numbered_key(indexes.end))
+}
+
+pub(super) fn delete_numbered(indexes: Range<usize>) -> Op {
+    Op::Delete(numbered_key(indexes.start).into(), numbered_key(indexes.end).into())
+}
+
 pub(super) struct World {
     pub(super) disk: MemDisk,
     pub(super) backend: MemBackend,
@@ -46,6 +60,14 @@ pub(super) struct World {
 impl World {
     pub(super) fn new() -> Self {
         Self::open(MemDisk::new())
+    }
+
+    /// Creates the first `count` numbered keys in revision 2.
+    pub(super) fn with_keys(count: usize, value_bytes: impl Fn(usize) -> usize) -> Self {
+        let mut world = Self::new();
+        let put = |index| put(&numbered_key(index), &"v".repeat(value_bytes(index)));
+        world.run(&Vec::from_iter((0..count).map(put)));
+        world
     }
 
     pub(super) fn open(disk: MemDisk) -> Self {

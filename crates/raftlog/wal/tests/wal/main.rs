@@ -5,6 +5,7 @@ mod crash_points;
 mod failing_disks;
 mod fixtures;
 mod leftovers;
+mod salvage;
 mod segment_sizes;
 mod suite;
 mod test_env;

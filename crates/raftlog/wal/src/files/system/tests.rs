@@ -1,6 +1,8 @@
-//! Tests how `OsFiles` handles system calls that are interrupted or not supported.
+//! Tests how `OsFiles` handles system calls that are interrupted or not supported, and how it
+//! frees removed files.
 
 use std::path::Path;
+use std::{fs, io};
 
 use nix::errno::Errno;
 
@@ -8,7 +10,7 @@ use super::{ALLOCATE_ATTEMPTS_MAX, Files, FsyncMode, OsFiles, try_allocate};
 
 /// Runs an allocation whose system calls return `results` in a cycle. Returns its result and the
 /// number of calls.
-fn allocate_with(results: &[nix::Result<()>]) -> (std::io::Result<bool>, usize) {
+fn allocate_with(results: &[nix::Result<()>]) -> (io::Result<bool>, usize) {
     let mut remaining = results.iter().cycle();
     let mut calls = 0;
     let allocated = try_allocate(|| {
@@ -31,7 +33,7 @@ fn an_unsupported_fallocate_is_skipped_but_a_full_disk_is_an_error() {
         assert!(matches!(allocate_with(&[Err(error)]), (Ok(false), 1)), "{error}");
     }
     let (result, _) = allocate_with(&[Err(Errno::ENOSPC)]);
-    assert_eq!(result.expect_err("the disk is full").kind(), std::io::ErrorKind::StorageFull);
+    assert_eq!(result.expect_err("the disk is full").kind(), io::ErrorKind::StorageFull);
 }
 
 #[test]
@@ -40,4 +42,31 @@ fn an_unsupported_directory_fsync_is_not_an_error() {
     let synced = OsFiles { syncs: FsyncMode::Real }.sync_dir(Path::new("/proc"));
     assert!(synced.is_ok(), "{synced:?}");
     assert!(OsFiles { syncs: FsyncMode::Real }.sync_dir(Path::new("/nowhere")).is_err());
+}
+
+#[test]
+fn only_a_removed_file_without_another_link_is_truncated_when_it_is_dropped() -> io::Result<()> {
+    const BYTES: u64 = 1 << 20;
+    let (dir, files) = (tempfile::tempdir()?, OsFiles { syncs: FsyncMode::Skipped });
+    let [linked, sole] = ["linked", "sole"].map(|name| {
+        let path = dir.path().join(name);
+        let file = files.create(&path)?;
+        file.set_length(BYTES)?;
+        if name == "linked" {
+            fs::hard_link(&path, dir.path().join("backup"))?;
+        }
+        let observer = fs::File::open(&path)?;
+        file.prepare_removal();
+        files.remove(&path).map(|()| observer)
+    });
+    // On a nearly full disk, files are freed at once instead.
+    let disk = nix::sys::statvfs::statvfs(dir.path())?;
+    let is_gradual = disk.blocks_available() * disk.fragment_size() >= 2 << 30;
+    let (sole, expected) = (sole?, if is_gradual { 0 } else { BYTES });
+    harness::eventually(harness::WAIT_MAX, "the truncation", || {
+        let length = sole.metadata().expect("the file is open").len();
+        if length == expected { Ok(()) } else { Err(length) }
+    });
+    assert_eq!(linked?.metadata()?.len(), BYTES);
+    Ok(())
 }
