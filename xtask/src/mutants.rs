@@ -34,8 +34,9 @@ const CRATES: [(&str, &str, &[&str]); 7] = [
 /// Files of those crates that only tests use.
 const TEST_SUPPORT: [&str; 4] = ["fuzzing.rs", "tests.rs", "simulated.rs", "**/simulated/*"];
 
-/// A mutant can allocate without end. With this limit, its test fails instead of the machine.
-const TEST_RUNNER: &str = "prlimit --data=8000000000";
+/// A mutant can allocate without end. With this limit, its test fails instead of the machine. The
+/// environment variable lets the test harness accept unstable options.
+const TEST_RUNNER: &str = "prlimit --data=8000000000 env RUSTC_BOOTSTRAP=1";
 
 struct MutantOptions<'a> {
     seed: u64,
@@ -44,10 +45,12 @@ struct MutantOptions<'a> {
     only: Option<&'a str>,
 }
 
-/// The mutants that compile, by their result. A mutant that makes a test hang counts as detected.
+/// The mutants that compile, by their result.
 #[derive(Default)]
 struct MutantResults {
     detected: usize,
+    /// How many of the detected mutants made a test hang. A busy machine can inflate this.
+    timeouts: usize,
     survivors: Vec<String>,
 }
 
@@ -63,11 +66,12 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         let mutants =
             Vec::from_iter(sample.iter().filter(|name| name.starts_with(prefix)).cloned());
         let own = test_mutants(&dir, package, &[package], &mutants)?;
-        let MutantResults { detected, survivors } =
+        let MutantResults { detected, timeouts, survivors } =
             test_mutants(&dir, package, dependents, &own.survivors)?;
         let (detected, count) = (own.detected + detected, own.detected + own.survivors.len());
         report += &format!("{package}: {detected} of {count}, {} by its own tests\n", own.detected);
         total.detected += detected;
+        total.timeouts += own.timeouts + timeouts;
         total.survivors.extend(survivors);
     }
     let (survivors, path) = (total.survivors.join("\n"), dir.join("survivors"));
@@ -78,8 +82,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     );
     let compiled = total.detected + total.survivors.len();
     println!(
-        "The tests detect {} of {compiled} mutants. {} more do not compile.",
+        "The tests detect {} of {compiled} mutants, {} of them by a timeout. {} do not compile.",
         total.detected,
+        total.timeouts,
         sample.len() - compiled
     );
     Ok(())
@@ -146,9 +151,11 @@ fn test_mutants(
     let logs = dir.join(format!("{package}-by-{}", test_packages[0]));
     command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
     command.args(["--in-place", "--package", package, "--output"]).arg(&logs);
-    // Unlike `--test-package`, this also applies to the run without a mutant, which proves that the
+    // `--test-package` alone does not apply to the run without a mutant, which proves that the
     // tests pass and sets their timeout.
-    command.args(test_packages.iter().map(|name| format!("--cargo-arg=--package={name}")));
+    for name in test_packages {
+        command.args([format!("--test-package={name}"), format!("--cargo-arg=--package={name}")]);
+    }
     command.args(mutants.iter().map(|name| format!("--re=^{}$", escape_regex(name))));
     // `cargo-mutants` does not apply those patterns to mutants that delete a field. This avoids
     // most of them, and the results of the rest are ignored below.
@@ -158,6 +165,8 @@ fn test_mutants(
             .filter_map(|name| name.split_once(':'))
             .map(|(file, _)| format!("--file={file}")),
     );
+    // One failed test is enough. The test harness accepts this flag only as an unstable option.
+    command.args(["--", "--tests", "--", "-Zunstable-options", "--fail-fast"]);
     let status = command.status().map_err(|error| format!("cargo-mutants: {error}"))?;
     // 2 means that a mutant has survived, and 3 that one has timed out.
     if !matches!(status.code(), Some(0 | 2 | 3)) {
@@ -169,12 +178,13 @@ fn test_mutants(
             mutants.iter().filter(|it| names.lines().any(|name| name == *it)).cloned(),
         ))
     };
-    let detected = listed_in("caught.txt")?.len() + listed_in("timeout.txt")?.len();
+    let timeouts = listed_in("timeout.txt")?.len();
+    let detected = listed_in("caught.txt")?.len() + timeouts;
     let survivors = listed_in("missed.txt")?;
     if detected + survivors.len() + listed_in("unviable.txt")?.len() != mutants.len() {
         return Err(format!("cargo-mutants has not run every mutant: see {}", logs.display()));
     }
-    Ok(MutantResults { detected, survivors })
+    Ok(MutantResults { detected, timeouts, survivors })
 }
 
 fn cargo_mutants(dir: &Path) -> Command {
