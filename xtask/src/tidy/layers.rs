@@ -188,7 +188,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/backend/lsm",
         &["crates/backend/contract", "crates/core/scheduler", "crates/storage/home"],
-        &[],
+        &[UNITS],
     ),
     layer("crates/backend/redb", &["crates/backend/contract", "crates/storage/home"], &[]),
     layer(

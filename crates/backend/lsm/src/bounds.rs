@@ -120,3 +120,30 @@ fn is_above(key: &[u8], high: &Bound<Vec<u8>>) -> bool {
         Bound::Unbounded => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound::{Excluded, Included};
+
+    use super::*;
+
+    #[test]
+    fn a_range_is_empty_once_a_seek_passes_its_last_key() {
+        let table = Table { id: 1, name: "one" };
+        for (direction, keys) in
+            [(Direction::Ascending, [7, 8, 9]), (Direction::Descending, [3, 2, 1])]
+        {
+            for (range, is_empty) in [
+                ((Included(&[2][..]), Included(&[8][..])), [false, false, true]),
+                ((Excluded(&[2][..]), Excluded(&[8][..])), [false, true, true]),
+            ] {
+                let mut bounds = ScanBounds::new(table, range, direction).expect("it has keys");
+                let seek = |key| {
+                    bounds.advance_start(vec![table.id, key]);
+                    bounds.is_empty()
+                };
+                assert_eq!(keys.map(seek), is_empty, "{direction:?} in {range:?}");
+            }
+        }
+    }
+}

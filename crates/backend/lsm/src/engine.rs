@@ -117,6 +117,7 @@ struct LsmShared {
 }
 
 /// The state through which the writer and the workers coordinate.
+#[derive(Default)]
 struct WorkerState {
     /// Whether each worker has pending work.
     has_work: [bool; 2],
@@ -175,14 +176,7 @@ impl LsmBackend {
             storage_dir: Mutex::new(storage_dir),
             tree: Mutex::new(Arc::new(tree)),
             // The previous process may have left files to merge, so wake the compactor at once.
-            workers: Mutex::new(WorkerState {
-                has_work: [false, true],
-                out_of_space: [false; 2],
-                reclaim: ReclaimRequest::default(),
-                is_defragmenting: false,
-                pending_delay: Duration::ZERO,
-                fault: None,
-            }),
+            workers: Mutex::new(WorkerState { has_work: [false, true], ..WorkerState::default() }),
             work_ready: Condvar::new(),
             work_done: Condvar::new(),
             merge_context,
@@ -421,13 +415,7 @@ impl LsmShared {
             workers.has_work[FLUSHER] = true;
             self.work_ready.notify_all();
         }
-        let (backlog, runs) = workers.effective_lag((backlog, runs));
-        let excess = |value: u64, threshold: u64| (value + 1).saturating_sub(threshold);
-        let steps = excess(backlog, BACKLOG_SLOWDOWN) + excess(runs, RUNS_SLOWDOWN);
-        let bytes = u32::try_from(batch_bytes * steps).unwrap_or(u32::MAX);
-        workers.pending_delay = DELAY_MAX.min(workers.pending_delay + DELAY_PER_BYTE * bytes);
-        if workers.pending_delay >= DELAY_MIN {
-            let delay = std::mem::take(&mut workers.pending_delay);
+        if let Some(delay) = workers.add_delay((backlog, runs), batch_bytes) {
             // The delay ends early if a worker finishes a job, because the lag may be gone.
             self.work_done.wait_for(&mut workers, delay);
         }
@@ -435,8 +423,7 @@ impl LsmShared {
             if let Some(fault) = &workers.fault {
                 return Err(fault.clone());
             }
-            let (backlog, runs) = workers.effective_lag(self.backlog_and_runs(tree));
-            if backlog < BACKLOG_STALL && runs < RUNS_STALL {
+            if !workers.stalls_writes(self.backlog_and_runs(tree)) {
                 return Ok(());
             }
             self.work_done.wait(&mut workers);
@@ -633,6 +620,23 @@ impl WorkerState {
         } else {
             Priority::Background
         }
+    }
+
+    /// Adds the delay for a batch at this backlog and run count. Returns the accumulated delay once
+    /// it is worth a sleep.
+    fn add_delay(&mut self, lag: (u64, u64), batch_bytes: u64) -> Option<Duration> {
+        let (backlog, runs) = self.effective_lag(lag);
+        let excess = |value: u64, threshold: u64| (value + 1).saturating_sub(threshold);
+        let steps = excess(backlog, BACKLOG_SLOWDOWN) + excess(runs, RUNS_SLOWDOWN);
+        let bytes = u32::try_from(batch_bytes * steps).unwrap_or(u32::MAX);
+        self.pending_delay = DELAY_MAX.min(self.pending_delay + DELAY_PER_BYTE * bytes);
+        (self.pending_delay >= DELAY_MIN).then(|| std::mem::take(&mut self.pending_delay))
+    }
+
+    /// Returns whether writes must wait for the workers at this backlog and run count.
+    fn stalls_writes(&self, lag: (u64, u64)) -> bool {
+        let (backlog, runs) = self.effective_lag(lag);
+        backlog >= BACKLOG_STALL || runs >= RUNS_STALL
     }
 
     /// Returns the backlog and run count that count towards backpressure. A worker that is out of

@@ -79,27 +79,10 @@ pub fn install_image(dir: &Path, chunks: Vec<Bytes>) -> Result<Vec<Record>, Faul
     chunks.into_iter().try_for_each(|chunk| image.write(chunk))?;
     let view = image.finish()?.view();
     let (mut ascending, mut descending) = (Vec::new(), Vec::new());
+    let (all, projection) = ((Unbounded, Unbounded), Projection::Records);
     // Unlike `scan`, `scan_once` reads ahead and bypasses the block cache.
-    view.scan_once(
-        TABLE,
-        (Unbounded, Unbounded),
-        Direction::Ascending,
-        Projection::Records,
-        &mut |key, value| {
-            ascending.push((key.to_vec(), value.to_vec()));
-            Step::Next
-        },
-    )?;
-    view.scan(
-        TABLE,
-        (Unbounded, Unbounded),
-        Direction::Descending,
-        Projection::Records,
-        &mut |key, value| {
-            descending.push((key.to_vec(), value.to_vec()));
-            Step::Next
-        },
-    )?;
+    view.scan_once(TABLE, all, Direction::Ascending, projection, &mut push_to(&mut ascending))?;
+    view.scan(TABLE, all, Direction::Descending, projection, &mut push_to(&mut descending))?;
     assert!(ascending.iter().eq(descending.iter().rev()), "the two scans differ");
     for (key, value) in &ascending {
         assert_eq!(
@@ -109,6 +92,13 @@ pub fn install_image(dir: &Path, chunks: Vec<Bytes>) -> Result<Vec<Record>, Faul
         );
     }
     Ok(ascending)
+}
+
+fn push_to(records: &mut Vec<Record>) -> impl FnMut(&[u8], &[u8]) -> Step {
+    |key, value| {
+        records.push((key.to_vec(), value.to_vec()));
+        Step::Next
+    }
 }
 
 fn tree_dir(dir: &Path) -> Arc<TreeDir> {

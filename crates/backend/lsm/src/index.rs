@@ -213,6 +213,18 @@ mod tests {
     }
 
     #[test]
+    fn appended_keys_fill_their_leaves_and_other_inserts_split_them_in_half() {
+        let keys = Vec::from_iter((0..64).map(|number| [7, number]));
+        let leaf_lengths = |ids: Vec<u32>| {
+            let (mut index, key_of) = (MemtableIndex::default(), |id: u32| &keys[id as usize][..]);
+            ids.into_iter().for_each(|id| index.set(key_of(id), key_of, |_| id));
+            Vec::from_iter(index.leaves.iter().map(|(_, leaf)| leaf.len))
+        };
+        assert_eq!(leaf_lengths((0..64).collect()), [31, 31, 2]);
+        assert_eq!(leaf_lengths((0..64).rev().collect()), [16; 4]);
+    }
+
+    #[test]
     fn an_index_behaves_like_a_btree_map() {
         for seed in 0..6 {
             let mut rng = fastrand::Rng::with_seed(seed);

@@ -349,6 +349,18 @@ mod tests {
     }
 
     #[test]
+    fn the_size_includes_the_versions_and_the_index() {
+        let memtable = Memtable::new();
+        memtable.insert(
+            (0..10).map(|key| (TABLE, vec![key].into(), Some("value".into()))).collect(),
+            1,
+        );
+        let (record, index_entry) = (2 + "value".len(), 24);
+        let changes = 10 * (record + size_of::<KeyVersion>() + index_entry);
+        assert_eq!(memtable.size(), (size_of::<Bytes>() + changes) as u64);
+    }
+
+    #[test]
     fn a_large_value_is_copied_only_if_it_shares_its_buffer() {
         let (unshared, buffer) = (Bytes::from(vec![1; 4000]), Bytes::from(vec![2; 9000]));
         let (address, memtable) = (unshared.as_ptr(), Memtable::new());

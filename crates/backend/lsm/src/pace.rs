@@ -135,7 +135,51 @@ impl JobProgress {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use scheduler::Turn;
+    use units::Time;
+
     use super::*;
+
+    /// Asks every job for this pause.
+    struct FixedPacer(Duration);
+
+    impl Pacer for FixedPacer {
+        fn now(&self) -> Time {
+            Time::ZERO
+        }
+
+        fn turn(&self, _: Priority, _: Duration) -> Turn {
+            let mut turn = Turn::FREE;
+            turn.rest = self.0;
+            turn
+        }
+
+        fn rest(&self, _: Duration) {}
+    }
+
+    #[test]
+    fn a_job_syncs_often_only_while_it_yields_to_concurrent_writes() {
+        const JOB_BYTES: usize = 1 << 20;
+        // A job may lag by 256 KiB, plus a quarter of what it has processed.
+        for (pause_ms, written_bytes, syncs_often) in [
+            (1, 1, true),
+            (0, 1, false),
+            (1, 0, false),
+            (1, 512 << 10, true),
+            (1, (512 << 10) + 1, false),
+        ] {
+            let throttle = IoThrottle::default();
+            assert!(!throttle.has_pacer());
+            throttle.set_pacer(Arc::new(FixedPacer(Duration::from_millis(pause_ms))));
+            throttle.set_min_priority(Priority::Background);
+            let mut pacer = JobPacer::new(JobKind::Merge, throttle.clone());
+            throttle.record_write(written_bytes);
+            pacer.account(JOB_BYTES);
+            assert_eq!((throttle.has_pacer(), pacer.syncs_often()), (true, syncs_often));
+        }
+    }
 
     #[test]
     fn a_job_is_urgent_while_it_lags_behind_the_writer() {

@@ -226,3 +226,6 @@ fn choose_compression(sample: &[InternalValue]) -> CompressionType {
         CompressionType::None
     }
 }
+
+#[cfg(test)]
+mod tests;

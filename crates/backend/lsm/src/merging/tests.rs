@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::sync::Arc;
+use std::time::Instant;
 
 use backend::{Batch, Table, View};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::RETRY_FREED_BYTES;
+use super::{MergeAttempt, MergeSpace, RETRY_AFTER, RETRY_FREED_BYTES};
 use crate::plan::GarbageLimit;
 use crate::tree::tests::tree_setup;
 use crate::tree::{LsmTree, MergeOutcome};
@@ -135,4 +136,26 @@ fn no_merge_starts_on_a_full_disk() {
         Ok(MergeOutcome::Completed),
         "there is space again"
     );
+}
+
+#[test]
+fn a_merge_checks_the_space_every_few_megabytes() {
+    let fixture = MergeFixture::new();
+    fixture.set_space_readings(&[u64::MAX, 1, 1, 0]);
+    assert_eq!(fixture.tree.merge(GarbageLimit::Normal), Ok(MergeOutcome::Completed));
+    assert_eq!(*fixture.space_readings.lock(), [0]);
+}
+
+#[test]
+fn the_backoff_starts_at_the_failure_and_does_not_delay_a_defragmentation() {
+    let space = MergeSpace::new(Box::new(|| 1));
+    let attempt = MergeAttempt { spare_bytes: 1, at: Instant::now() - RETRY_AFTER };
+    space.record_failure(attempt);
+    assert!(
+        space.last_failure.lock().is_some_and(|failure| failure.at >= attempt.at + RETRY_AFTER)
+    );
+    assert!(space.try_start_without_backoff().is_some());
+    *space.last_failure.lock() = Some(attempt);
+    assert!(space.try_start().is_some());
+    assert!(MergeSpace::new(Box::new(|| 0)).try_start_without_backoff().is_none());
 }

@@ -1,5 +1,7 @@
 //! Tests the merge policy by executing its plans on fake in-memory files.
 
+mod rules;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::ops::{Bound, Range};
 
 use backend::{Backend, Batch, Direction, Fault, ImageWriter, Projection, Step, Table, View};
+use backend_lsm::{LsmBackend, Options};
 use bytes::Bytes;
 use tempfile::TempDir;
 
@@ -105,5 +106,43 @@ fn a_corrupt_image_is_rejected_and_leaves_no_files() -> Result<(), Fault> {
     assert!(intact.into_iter().any(|chunk| without_tables.write(chunk).is_err()));
     drop(without_tables);
     assert_eq!((records(&*receiver.view())?, count_trees(&target)), (original, 1));
+    Ok(())
+}
+
+/// Creates an engine with 600 kB of incompressible data, which is only in memory.
+fn engine_with_one_large_batch() -> Result<(TempDir, LsmBackend), Fault> {
+    let directory = TempDir::new().expect("there is room for a directory");
+    let (engine, mut batch) = (LsmBackend::open(directory.path(), Options::DEFAULT)?, Batch::new());
+    for key in 0..200 {
+        let mut value = vec![0; 3_000];
+        fastrand::Rng::with_seed(key.into()).fill(&mut value);
+        batch.put(TABLE, vec![key], value);
+    }
+    engine.write(batch).map(|()| (directory, engine))
+}
+
+#[test]
+fn large_files_and_memtables_are_sent_in_several_chunks() -> Result<(), Fault> {
+    let ((_source, sender), (_target, receiver)) =
+        (engine_with_one_large_batch()?, populated_engine(0..20)?);
+    // The first byte of a chunk tells changes (2) from a file's header (0) and its data (1).
+    for kinds in [&[2, 2, 2][..], &[0, 1, 1, 1]] {
+        let (view, chunks) = (sender.view(), chunks(&*sender.view())?);
+        assert_eq!(Vec::from_iter(chunks.iter().map(|chunk| chunk[0])), kinds);
+        let announced = view.read_image().expect("the engine has images").bytes();
+        assert!((600_000..630_000).contains(&announced), "{announced} bytes");
+        stage_image(&*receiver, &chunks)?.install()?;
+        assert_eq!(records(&*receiver.view())?, records(&*view)?);
+        sender.sync()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn changes_to_an_unknown_table_are_rejected() -> Result<(), Fault> {
+    let (_directory, engine) = engine_with_one_large_batch()?;
+    let first_changes = chunks(&*engine.view())?.remove(0);
+    let result = engine.write_image(&[])?.write(first_changes);
+    assert!(matches!(result, Err(Fault::Corrupt { .. })), "{result:?}");
     Ok(())
 }
