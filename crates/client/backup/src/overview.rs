@@ -99,8 +99,8 @@ impl StoreOverview {
         Some(problem(reason, evidence, (target, recipients)))
     }
 
-    /// Determines whether `cluster` shares a peer URL with an earlier writer, or has reserved this
-    /// store as its backup target when it was restored from it.
+    /// Determines whether `cluster` shares a peer URL or its timeline with an earlier writer, or
+    /// has reserved this store as its backup target when it was restored from it.
     pub async fn placement(
         &self,
         store: &BackupStore,
