@@ -65,8 +65,8 @@ struct DisasterRun<'a> {
     now: u64,
     /// Whether the members use the autopilot, with which the force flag takes effect only once.
     has_autopilot: bool,
-    /// Pairs of a history and a restore of it that it has detected while it had a quorum.
-    survivors: BTreeSet<(u64, u64)>,
+    /// The histories that have detected a restored copy of themselves while they had a quorum.
+    survivors: BTreeSet<u64>,
 }
 
 /// A machine. Its index in `hosts` serves as its peer URL and its member ID.
@@ -105,6 +105,8 @@ struct DiskImage {
     /// Pairs of a history and a restore of it that this member saw coexist while the original had a
     /// quorum.
     survived: BTreeSet<(u64, u64)>,
+    /// The coexisting restores that this member has seen, or has heard of in a peer's report.
+    heard_coexisting: BTreeSet<u64>,
     /// The history that last fenced (permanently stopped) the member. `rejected` holds those whose
     /// fence an operator has lifted.
     fenced_by: u64,
@@ -123,6 +125,8 @@ struct MemberProcess {
     must_force_if_alone: bool,
     /// The peer URLs at which it reports a conflict.
     conflicts: Vec<String>,
+    /// The [lineage](DiskImage::lineage) that the last dial of each machine has found.
+    last_dialed: [Option<DiskImage>; MACHINES],
     lifecycle: Lifecycle,
     monitor: TimelineMonitor,
 }
@@ -237,6 +241,7 @@ impl DisasterRun<'_> {
                 (process.run_id, process.backup_timer) = (write, VersionTimer::default());
             }
             *self.disk_mut(at) = own.with_data_of(&leader);
+            self.process_mut(at).must_force_if_alone &= group.len() == 1;
         }
         Ok(())
     }
@@ -322,6 +327,18 @@ impl DisasterRun<'_> {
 impl DiskImage {
     fn revision(&self) -> i64 {
         1 + self.log.len() as i64
+    }
+
+    /// Returns a copy of only those fields that decide whether this history fences another.
+    fn lineage(&self) -> Self {
+        Self {
+            history: self.history,
+            has_had_leader: self.has_had_leader,
+            removed: self.removed.clone(),
+            forks: self.forks.clone(),
+            survived: self.survived.clone(),
+            ..Self::default()
+        }
     }
 
     /// Returns this disk with the replicated state of `other`.

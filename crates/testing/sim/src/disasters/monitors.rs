@@ -13,7 +13,7 @@ use lifecycle::timeline_monitor::{Effect, Event, MonitorObservation};
 use recovery::ForkCause;
 use units::NodeId;
 
-use super::{CLUSTER, DisasterRun, MACHINES, PRODUCTION};
+use super::{CLUSTER, DisasterRun, DiskImage, MACHINES, PRODUCTION};
 use crate::violation::{Violation, ensure};
 
 impl DisasterRun<'_> {
@@ -51,7 +51,7 @@ impl DisasterRun<'_> {
 
     /// Returns the timeline report that machine `from` gets from a peer URL, or `None` if the peer
     /// is unreachable.
-    pub(super) fn report_at(&self, from: usize, url: &str) -> Option<TimelineReport> {
+    fn report_at(&self, from: usize, url: &str) -> Option<TimelineReport> {
         let peer = url.parse().ok().filter(|peer| self.can_reach(from, *peer))?;
         let other = self.disk(peer);
         Some(TimelineReport {
@@ -65,10 +65,25 @@ impl DisasterRun<'_> {
         })
     }
 
+    /// Like [`report_at`](Self::report_at), for a report that the member really receives. It then
+    /// knows of the coexisting restores that the peer knows of.
+    pub(super) fn receive_report(&mut self, at: usize, url: &str) -> Option<TimelineReport> {
+        let report = self.report_at(at, url)?;
+        let coexisting = self.disk(url.parse().ok()?).heard_coexisting.clone();
+        if let Some(own) = &mut self.hosts[at].disk {
+            own.heard_coexisting.extend(coexisting);
+        }
+        Some(report)
+    }
+
     /// Returns how the history of `peer` forked from the member's own, if it is a successor.
     /// Returns `None` if the peer is unreachable, or if an operator has rejected its history.
     pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
-        let (own, other) = (self.disk(at), self.can_reach(at, peer).then(|| self.disk(peer))?);
+        self.fork_cause(at, self.can_reach(at, peer).then(|| self.disk(peer))?)
+    }
+
+    fn fork_cause(&self, at: usize, other: &DiskImage) -> Option<ForkCause> {
+        let own = self.disk(at);
         let counts =
             own.has_had_leader && other.has_had_leader && !own.rejected.contains(&other.history);
         let is_removed = other.removed.contains(&own.cloned_from.unwrap_or(at));
@@ -95,16 +110,24 @@ impl DisasterRun<'_> {
         // A fence from a forced start replaces one from a restore.
         let previous = own.record.fence().map(FenceReason::restore);
         if let Some(fence) = record.fence().filter(|it| previous != Some(it.restore())) {
-            let peer = fence.url().parse().expect("a URL is a machine's number");
+            let peer: usize = fence.url().parse().expect("a URL is a machine's number");
             ensure!(peer < PRODUCTION, "the copy on machine {peer} fences machine {at}");
+            // A running member acts on the last report that it has fetched, even if the peer has
+            // stopped since.
+            let process = self.hosts[at].process.as_ref();
+            let dialed = process.and_then(|process| process.last_dialed[peer].as_ref());
+            let other = dialed.or_else(|| self.can_reach(at, peer).then(|| self.disk(peer)));
+            let Some(other) = other else {
+                return Err(Violation(format!("machine {at} is fenced without a report")));
+            };
+            let cause = self.fork_cause(at, other);
             // The record of a member that has crashed may be behind its data.
-            let cause = self.successor_at(at, peer);
             ensure!(
                 cause.is_some() || record.timeline != own.timeline,
                 "machine {peer} wrongly fences {at}"
             );
-            let pair = (own.history, self.disk(peer).history);
-            let is_known = [at, peer].iter().any(|it| self.disk(*it).survived.contains(&pair));
+            let pair = (own.history, other.history);
+            let is_known = [own, other].iter().any(|disk| disk.survived.contains(&pair));
             ensure!(
                 !is_known || cause == Some(ForkCause::Forced),
                 "the restore on machine {peer} ends the working cluster of {at}"
@@ -138,7 +161,12 @@ impl DisasterRun<'_> {
                 if let Effect::Dial(url) = &effect {
                     dialed.extend(url.parse::<usize>());
                 }
-                events.extend(self.execute_monitor_effect(at, effect)?);
+                match self.execute_monitor_effect(at, effect)? {
+                    // A restore that is seen during a quorum check must wait for the next one.
+                    // Finish the check first, so that the tick covers every restore.
+                    Some(result @ Event::QuorumChecked(_)) => events.push_front(result),
+                    result => events.extend(result),
+                }
             }
         }
         Ok(dialed)
@@ -151,19 +179,23 @@ impl DisasterRun<'_> {
     ) -> Result<Option<Event>, Violation> {
         match effect {
             Effect::Ping(peer) => {
-                return Ok(Some(Event::Pinged(peer, self.responds(at, peer.0 as usize))));
+                // An announcement can cause a ping between the member's own ticks.
+                let responds = self.responds(at, peer.0 as usize);
+                self.process_mut(at).must_force_if_alone &= !responds;
+                return Ok(Some(Event::Pinged(peer, responds)));
             }
             Effect::Dial(url) => {
-                let report = self.report_at(at, &url);
+                let report = self.receive_report(at, &url);
+                let peer = url.parse().expect("a URL is a machine's number");
+                let seen = self.can_reach(at, peer).then(|| self.disk(peer).lineage());
+                self.process_mut(at).last_dialed[peer] = seen;
                 return Ok(Some(Event::Dialed(url, report)));
             }
-            Effect::CheckQuorum => {
-                return Ok(Some(Event::QuorumChecked(self.quorum_of(at).is_some())));
-            }
+            Effect::CheckQuorum => return Ok(Some(Event::QuorumChecked(self.check_quorum(at)))),
             Effect::Announce(url) => {
                 let peer = url.parse().expect("a URL is a machine's number");
-                if let Some(report) =
-                    self.report_at(peer, &at.to_string()).filter(|_| self.can_reach(at, peer))
+                if self.can_reach(at, peer)
+                    && let Some(report) = self.receive_report(peer, &at.to_string())
                 {
                     self.handle(peer, self.observe(peer))?;
                     self.handle(peer, Event::Announced(report))?;
@@ -191,6 +223,17 @@ impl DisasterRun<'_> {
         Ok(None)
     }
 
+    /// Returns whether the member has a quorum. If so, the forks of its history that it has dialed
+    /// coexist with it.
+    fn check_quorum(&mut self, at: usize) -> bool {
+        let (has_quorum, history) = (self.quorum_of(at).is_some(), self.disk(at).history);
+        let dialed = self.process_mut(at).last_dialed.iter().flatten();
+        let forks = dialed.filter(|other| other.forks.iter().any(|(parent, _)| *parent == history));
+        let coexisting = Vec::from_iter(forks.map(|other| other.history).filter(|_| has_quorum));
+        self.disk_mut(at).heard_coexisting.extend(coexisting);
+        has_quorum
+    }
+
     /// If `peer` is a restore of this member's history, and the member still has a quorum, records
     /// that and checks that both sides report the conflict.
     fn check_survival(&mut self, at: usize, peer: usize) -> Result<(), Violation> {
@@ -199,7 +242,7 @@ impl DisasterRun<'_> {
             return Ok(());
         }
         let pair = (self.disk(at).history, self.disk(peer).history);
-        self.survivors.insert(pair);
+        self.survivors.insert(pair.0);
         self.tally.count("disaster: restore survived");
         for (side, other) in [(at, peer), (peer, at)] {
             self.disk_mut(side).survived.insert(pair);

@@ -15,7 +15,7 @@ use recovery::{ForkCause, TimelineId};
 use state::{Member, Members};
 use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 
-use super::{CLUSTER, DisasterRun, MACHINES, MemberProcess, PRODUCTION};
+use super::{CLUSTER, DisasterRun, DiskImage, MACHINES, MemberProcess, PRODUCTION};
 use crate::violation::{Violation, ensure};
 
 /// The probability of a power failure before each startup effect, in thousandths.
@@ -124,7 +124,8 @@ impl DisasterRun<'_> {
     fn execute(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
         Ok(Some(match effect {
             Effect::FindTimelines(urls) => {
-                let report = |url: String| self.report_at(at, &url).map(|report| (url, report));
+                let report =
+                    |url: String| self.receive_report(at, &url).map(|report| (url, report));
                 Event::TimelinesFound {
                     reports: urls.into_iter().filter_map(report).collect(),
                     restored: None,
@@ -198,14 +199,18 @@ impl DisasterRun<'_> {
                 && self.disk(peer).history == own.history
                 && self.quorum_of(peer).is_some()
         };
-        let may_coexist = self.survivors.iter().any(|(source, _)| *source == own.history)
-            || (0..MACHINES).any(has_live_quorum);
+        let may_coexist =
+            self.survivors.contains(&own.history) || (0..MACHINES).any(has_live_quorum);
         for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
             let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
             // A restore that has coexisted with its working source does not fence earlier histories
-            // either. This member can have learned that from a third one, which may be gone by now.
-            let has_coexisted =
-                || self.survivors.iter().any(|(_, restore)| *restore == self.disk(peer).history);
+            // either, if this member has heard of that. Nor does a later fork of that restore.
+            let has_coexisted = || {
+                let DiskImage { history, forks, .. } = self.disk(peer);
+                let newer =
+                    forks.iter().rev().map(|fork| &fork.0).take_while(|it| **it != own.history);
+                newer.chain([history]).any(|restore| own.heard_coexisting.contains(restore))
+            };
             let is_exempt = || may_coexist || has_coexisted();
             ensure!(
                 cause.is_none_or(|cause| cause != ForkCause::Forced && is_exempt()),
@@ -250,6 +255,7 @@ impl DisasterRun<'_> {
                 && has_peers
                 && !host.is_force_requested,
             conflicts: Vec::new(),
+            last_dialed: Default::default(),
             monitor: TimelineMonitor::new(config, self.disk(at).record.clone()),
             lifecycle,
         };

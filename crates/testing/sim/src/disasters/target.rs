@@ -151,6 +151,7 @@ impl DisasterRun<'_> {
             "the backup of machine {at} does not restore its state"
         );
         let is_foreign = at >= PRODUCTION
+            && self.backups.iter().all(|backup| backup.history != next.history)
             && newest.history != next.history
             && newest.forks.iter().all(|(history, _)| *history != next.history)
             && self.reservations.iter().all(|(machine, _)| *machine != at)

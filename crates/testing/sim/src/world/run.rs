@@ -19,6 +19,10 @@ use crate::{disasters, fleet};
 /// less time than the main simulation.
 const FLEET_RUNS: u64 = 10;
 
+/// How often a run also runs the model in `disasters.rs`. Its rare cases take thousands of
+/// sequences, and each costs about a hundredth of the main simulation.
+const DISASTER_RUNS: u64 = 10;
+
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -106,8 +110,11 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     let mut world = World::new(seed, options);
     // After a panic, only the log and the number of events are read from the world.
     let result = catch_unwind(AssertUnwindSafe(|| {
-        disasters::run(world.root.stream("disasters", 0), &mut world.checks.tally, &mut world.log)?;
-        world.log = RunLog::new(options.keeps_log);
+        for nth in 0..DISASTER_RUNS {
+            let random = world.root.stream("disasters", nth);
+            disasters::run(random, &mut world.checks.tally, &mut world.log)?;
+            world.log = RunLog::new(options.keeps_log);
+        }
         for nth in (0..FLEET_RUNS).filter(|_| options.autopilot) {
             fleet::run(world.root.stream("fleet", nth), &mut world.checks.tally, &mut world.log)?;
             world.log = RunLog::new(options.keeps_log);
