@@ -221,11 +221,8 @@ impl LsmBackend {
         self.threads.push(thread);
         Ok(())
     }
-}
 
-impl Drop for LsmBackend {
-    /// Closes the engine without a sync. The Raft log contains the unsynced batches.
-    fn drop(&mut self) {
+    fn stop_workers(&mut self) {
         self.shared.merge_context.stop.stop();
         // Taking the lock prevents a lost wakeup: afterwards, each worker is either already waiting
         // or has yet to check `stop`.
@@ -234,6 +231,13 @@ impl Drop for LsmBackend {
         for thread in self.threads.drain(..) {
             thread.join().expect("worker threads catch their own panics");
         }
+    }
+}
+
+impl Drop for LsmBackend {
+    /// Closes the engine without a sync. The Raft log contains the unsynced batches.
+    fn drop(&mut self) {
+        self.stop_workers();
     }
 }
 

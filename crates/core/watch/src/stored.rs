@@ -223,6 +223,15 @@ mod tests {
     }
 
     #[test]
+    fn stored_events_skip_other_keys_and_filtered_kinds() {
+        let (snapshot, all) = large_revision();
+        let interval = Interval::new([5].to_vec().into(), [8].to_vec().into());
+        let some_keys = StoredEvents { interval, ..all.clone() };
+        let no_puts = StoredEvents { filters: Filters { puts: true, deletes: false }, ..all };
+        assert_eq!([some_keys, no_puts].map(|events| events.read(&snapshot, 0).count()), [3, 0]);
+    }
+
+    #[test]
     fn pinned_snapshots_are_limited_in_number_and_in_time() {
         let (snapshot, mut pinned) = (large_revision().0, PinnedSnapshots::default());
         let times = [1, 2, 3].map(|seconds| Time(Duration::from_secs(seconds)));

@@ -147,9 +147,8 @@ fn a_defragmentation_removes_the_files_that_views_have_released() {
 fn the_runs_that_a_previous_process_left_are_merged_without_a_write() -> Result<(), Fault> {
     let directory = tempfile::tempdir().expect("there is room for a directory");
     let runs = |engine: &LsmBackend| engine.shared.tree().state().runs.len();
-    let engine = LsmBackend::open(directory.path(), Options::DEFAULT)?;
-    // This stops merges, but not syncs.
-    engine.close_soon();
+    let mut engine = LsmBackend::open(directory.path(), Options::DEFAULT)?;
+    engine.stop_workers();
     for value in 0..=RUNS_MAX {
         let mut batch = Batch::new();
         batch.put(TABLE, &b"key"[..], value.to_string().into_bytes());
@@ -162,5 +161,21 @@ fn the_runs_that_a_previous_process_left_are_merged_without_a_write() -> Result<
         ..=RUNS_MAX => Ok(()),
         count => Err(count),
     });
+    Ok(())
+}
+
+#[test]
+fn syncs_succeed_while_merges_lack_space_until_the_runs_reach_their_limit() -> Result<(), Fault> {
+    let directory = tempfile::tempdir().expect("there is room for a directory");
+    let mut engine = LsmBackend::open(directory.path(), Options::DEFAULT)?;
+    engine.stop_workers();
+    engine.shared.workers.lock().out_of_space[COMPACTOR] = true;
+    for runs in 0..=RUNS_STALL {
+        let mut batch = Batch::new();
+        batch.put(TABLE, &b"key"[..], runs.to_string().into_bytes());
+        engine.write(batch)?;
+        let expected = (runs == RUNS_STALL).then(|| Fault::Full { doing: "merging files".into() });
+        assert_eq!(engine.sync().err(), expected);
+    }
     Ok(())
 }

@@ -9,7 +9,7 @@ use backend::{Batch, Table, View};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use super::{MergeAttempt, MergeSpace, RETRY_AFTER, RETRY_FREED_BYTES};
+use super::{MergeAttempt, MergeSpace, RETRY_AFTER, RETRY_FREED_BYTES, spare_bytes};
 use crate::plan::GarbageLimit;
 use crate::tree::tests::tree_setup;
 use crate::tree::{LsmTree, MergeOutcome};
@@ -158,4 +158,11 @@ fn the_backoff_starts_at_the_failure_and_does_not_delay_a_defragmentation() {
     *space.last_failure.lock() = Some(attempt);
     assert!(space.try_start().is_some());
     assert!(MergeSpace::new(Box::new(|| 0)).try_start_without_backoff().is_none());
+}
+
+#[test]
+fn merges_are_not_held_back_if_the_free_space_is_unknown() {
+    let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+    assert!(spare_bytes(temp_dir.path()) < u64::MAX);
+    assert_eq!(spare_bytes(&temp_dir.path().join("missing")), u64::MAX);
 }

@@ -7,7 +7,8 @@ use backend::Direction;
 
 use super::model::{Model, TestRng};
 use super::world::{SMALL_BUDGET, World, delete, put};
-use crate::Interval;
+use crate::tables::{CURRENT, KEYSPACE};
+use crate::{Interval, Snapshot};
 
 /// The newest version is a tombstone, and the crash comes before or after each batch of the
 /// compaction that could remove it.
@@ -93,4 +94,15 @@ fn a_crash_leaves_a_prefix_of_the_history_and_compaction_resumes() {
             assert_eq!(world.scan(&Interval::all(), at, Direction::Ascending), all);
         }
     }
+}
+
+#[test]
+fn the_revision_is_at_least_that_of_the_newest_version() {
+    let mut world = World::new();
+    world.put_each("key", &["1", "2"]);
+    let mut group = world.group();
+    group.tables_mut().delete(KEYSPACE, CURRENT.to_vec());
+    world.commit(group);
+    let reopened = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
+    assert_eq!(reopened.revision().0, 3);
 }

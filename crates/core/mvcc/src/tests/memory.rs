@@ -3,10 +3,11 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use backend::Backend;
+use backend::{Backend, Direction};
 use bytes::Bytes;
 use units::{LeaseId, Revision};
 
+use super::counting_view::CountingView;
 use super::world::{
     World, apply_command, delete, delete_numbered, numbered_interval, numbered_key, put,
 };
@@ -132,4 +133,18 @@ fn small_records_share_pages_and_large_ones_do_not_use_them() {
     let records = Vec::from_iter((0..200).map(&mut keep_between_large));
     let pages = records.chunk_by(|record, next| record.as_ptr_range().end == next.as_ptr());
     assert_eq!(Vec::from_iter(pages.map(<[Bytes]>::len)), [10, 163, 27]);
+}
+
+/// In tests, a key of three bytes is folded, and a scan sorts 200 bytes at a time.
+#[test]
+fn folded_keys_with_one_prefix_are_sorted_in_several_passes_if_they_are_large() {
+    for (value_bytes, passes) in [(0, 1), (100, 2)] {
+        let mut world = World::new();
+        world.run(&["key1", "key2"].map(|key| put(key, &"v".repeat(value_bytes))));
+        let (counting, snapshot) = CountingView::wrap(&world);
+        world.snapshot = snapshot;
+        assert_eq!(world.scan(&Interval::all(), 2, Direction::Ascending).len(), 2);
+        // The scan passes both keys once, and each pass reads them again.
+        assert_eq!(counting.take_counts().0, 2 + 2 * passes, "values of {value_bytes} bytes");
+    }
 }

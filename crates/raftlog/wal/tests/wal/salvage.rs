@@ -54,6 +54,26 @@ fn a_salvage_ends_at_a_missing_segment() {
 }
 
 #[test]
+fn a_salvage_ends_at_a_segment_of_another_log() {
+    let (env, other) = (three_segments(), WalTestEnv::new(1, 4096));
+    append_entries(&mut *other.create().expect("creates").log, 9, 1101);
+    let path = &env.segments()[1];
+    env.overwrite_file(path, &other.bytes(path));
+    assert_eq!(salvage(&env, 1), in_first_term(1..=3));
+}
+
+#[test]
+fn a_salvage_ends_at_an_index_that_could_overflow() {
+    for (index, salvaged) in [(u64::MAX >> 1, 1), (1 << 63, 0)] {
+        let env = WalTestEnv::new(1, 4096);
+        let mut log = env.create().expect("creates").log;
+        log.install(&marker(1, index - 1)).expect("installs");
+        append_and_sync(&mut *log, &[entry(1, index, 9)], None);
+        assert_eq!(salvage(&env, 1).len(), salvaged);
+    }
+}
+
+#[test]
 fn overwritten_entries_are_not_salvaged() {
     let env = WalTestEnv::new(1, 4096);
     let mut log = env.create().expect("creates").log;
