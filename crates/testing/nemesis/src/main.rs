@@ -251,6 +251,10 @@ impl Campaign {
         println!(
             "{title}\n  {faults} faults, {calls} calls, {disruptions} errors and late answers"
         );
+        if self.options.catch_up {
+            let resumed = timeline::count_log_lines(dir.path(), "resuming database snapshot");
+            println!("  {resumed} snapshot transfers were resumed");
+        }
         if has_passed {
             return Some((dir, disruptions));
         }

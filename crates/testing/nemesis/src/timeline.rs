@@ -22,6 +22,15 @@ pub(crate) fn record_event(kind: &str, text: &str) {
     println!("{:.3} {kind} {text}", now.as_secs_f64());
 }
 
+/// Counts the lines that contain `text` in all logs of the run in `dir`.
+pub(crate) fn count_log_lines(dir: &Path, text: &str) -> usize {
+    let entries = fs::read_dir(dir).expect("each run has a directory");
+    let paths = entries.map(|entry| entry.expect("the directory is readable").path());
+    let logs = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
+    let count = |log: Vec<u8>| String::from_utf8_lossy(&log).matches(text).count();
+    logs.map(|path| count(fs::read(path).expect("the log is readable"))).sum()
+}
+
 impl RunTimeline {
     pub(crate) fn read(dir: &Path) -> Self {
         let log = fs::read_to_string(dir.join("run.log")).expect("each run has a log");
