@@ -2,7 +2,7 @@
 //! default features, with none and with all. Then it builds the smallest `etcdd` and `etcdctl`,
 //! prints their sizes, and runs them. `--check` and `--sizes` each run one of these two steps.
 //! `--quick` is a shorter `--check` for the `features` suite: it checks only no features, all
-//! features, and the smallest builds.
+//! features, each feature of the `tools` crate, and the smallest builds.
 //!
 //! The task also checks that no workspace package adds optional components to the default build.
 
@@ -20,6 +20,8 @@ pub(crate) const SUMMARY: &str =
     "check that the programs compile with each feature alone, and measure and run the smallest";
 
 const ETCDCTL: &str = "etcdd-etcdctl";
+/// The library with one feature for each larger command of `etcdctl`.
+const TOOLS: &str = "etcdd-tools";
 const PACKAGES: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
 /// The libraries whose features compile the components into the binaries.
 const LIBRARIES: [&str; 3] = ["etcdd-server", "etcdd-member", "etcdd-datadir"];
@@ -66,6 +68,10 @@ pub(crate) fn check_extremes() -> Result<(), String> {
     for package_name in PACKAGES {
         clippy(package_name, "no features", &[])?;
         clippy(package_name, "all features", &["--all-features"])?;
+    }
+    // The builds above enable these features together, which hides a missing dependency.
+    for feature in features(&packages, TOOLS) {
+        clippy(TOOLS, &format!("{feature} alone"), &["--features", feature])?;
     }
     SMALLEST
         .iter()

@@ -15,6 +15,10 @@ use crate::QueryError;
 const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Requests `path`, and returns the status code and the body. Fails after `time_limit`.
+#[cfg_attr(
+    not(any(feature = "checks", feature = "doctor", feature = "migrate")),
+    expect(dead_code, reason = "`probe` needs only the headers")
+)]
 pub(crate) async fn get(
     endpoint: &str,
     path: &str,

@@ -47,11 +47,12 @@ pub mod migrate;
 pub mod mirror;
 #[cfg(feature = "probe")]
 pub mod probe;
+#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate", feature = "probe"))]
 mod query_error;
 #[cfg(any(feature = "inspect", feature = "migrate"))]
 mod shell;
 
+#[cfg(any(feature = "checks", feature = "doctor", feature = "migrate", feature = "probe"))]
+pub use query_error::QueryError;
 #[cfg(feature = "inspect")]
 pub use shell::command_line;
-
-pub use query_error::QueryError;

@@ -63,6 +63,7 @@ impl QueryError {
 }
 
 /// Returns a short description of a failed call. For a timeout, it describes the last attempt.
+#[cfg_attr(not(feature = "doctor"), expect(unreachable_pub, reason = "`doctor` exports it"))]
 pub fn describe_error(error: &Error) -> String {
     match last_attempt_error(error) {
         Error::Deadline { .. } => "no answer within the timeout".to_owned(),
