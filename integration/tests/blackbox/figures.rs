@@ -1,6 +1,7 @@
 //! Checks the numbers that etcd's clients and users rely on: limits, defaults, and the initial
 //! values of a new cluster.
 
+use futures_util::stream;
 use integration::{Cluster, free_address};
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
@@ -131,6 +132,14 @@ async fn first_numbers(channel: &Channel) -> Vec<Row> {
     ]
 }
 
+async fn oversized_watch_error(channel: &Channel) -> String {
+    let create = WatchCreateRequest { key: vec![b'k'; 40 << 20].into(), ..Default::default() };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let response = WatchClient::new(channel.clone()).watch(stream::iter([request])).await;
+    let first = async { response?.into_inner().message().await.map(Response::new) };
+    outcome(first.await)
+}
+
 async fn sizes(channel: &Channel) -> Vec<Row> {
     let mut kv = KvClient::new(channel.clone());
     let txn = |length: usize| {
@@ -164,6 +173,11 @@ async fn sizes(channel: &Channel) -> Vec<Row> {
             // The field's tag and length take four bytes.
             outcome(kv.put(put("", 2_097_149)).await),
         ),
+        (
+            "a stream message that exceeds a connection's memory budget",
+            "grpc: received message larger than max (41943050 vs. 2097152)",
+            oversized_watch_error(channel).await,
+        ),
         ("a transaction with 128 operations", "done", outcome(kv.txn(txn(128)).await)),
         (
             "a transaction with 129 operations",
@@ -186,7 +200,7 @@ async fn leases(channel: &Channel) -> Vec<Row> {
     let left = describe(client.lease_time_to_live(unknown).await, |left| {
         format!("{} of {}", left.ttl, left.granted_ttl)
     });
-    let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id: 77 }]);
+    let requests = stream::iter([LeaseKeepAliveRequest { id: 77 }]);
     let renewals = client.lease_keep_alive(requests).await;
     let renewal = renewals.expect("it begins").into_inner().message().await;
     let renewal = renewal.expect("it does not fail").expect("there is an answer");
@@ -210,9 +224,9 @@ async fn watches(channel: &Channel) -> Vec<Row> {
         let create = WatchCreateRequest { key, start_revision, ..WatchCreateRequest::default() };
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     };
-    let requests = futures_util::stream::iter([create(0), create(1)]);
+    let requests = stream::iter([create(0), create(1)]);
     // Keep the request stream open, because closing it ends the watch stream.
-    let requests = futures_util::StreamExt::chain(requests, futures_util::stream::pending());
+    let requests = futures_util::StreamExt::chain(requests, stream::pending());
     let responses = WatchClient::new(channel.clone()).watch(requests).await;
     let mut responses = responses.expect("it begins").into_inner();
     let mut next = async || -> WatchResponse {
@@ -222,9 +236,8 @@ async fn watches(channel: &Channel) -> Vec<Row> {
     let (first, second, events) = (next().await, next().await, next().await);
 
     let (sender, receiver) = tokio::sync::mpsc::channel(2);
-    let receiver = futures_util::stream::unfold(receiver, |mut receiver| async {
-        Some((receiver.recv().await?, receiver))
-    });
+    let receiver =
+        stream::unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
     sender.send(create(0)).await.expect("the stream is open");
     let responses = WatchClient::new(channel.clone()).watch(receiver).await;
     let mut responses = responses.expect("it begins").into_inner();
