@@ -24,6 +24,7 @@ mod memory;
 mod peers;
 mod protobuf;
 mod requests;
+mod snapshot_headers;
 mod targets;
 
 pub use self::input::{join, mutate};

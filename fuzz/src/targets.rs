@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use crate::{
     certificates, commands, configuration, connections, engine, entries, files, memory, peers,
-    requests,
+    requests, snapshot_headers,
 };
 
 /// All targets.
@@ -28,6 +28,7 @@ pub const TARGETS: &[Target] = &[
     target("redo", files::redo_record, files::check_redo_record),
     target("revocations", certificates::revocations, tls::fuzzing::is_revocation_list),
     target("rollback-plans", commands::rollback_plan, commands::check_rollback_plan),
+    target("snapshot-headers", snapshot_headers::header, snapshot_headers::check_header),
     target("snapshots", engine::snapshot, engine::check_snapshot),
     target("time-maps", files::time_map, files::check_time_map),
     target("timelines", peers::timeline, peers::check_timeline),

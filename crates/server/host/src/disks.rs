@@ -7,7 +7,7 @@ mod detached_journal;
 mod engine_sync;
 mod from_etcd;
 mod hashes;
-mod images;
+pub(crate) mod images;
 mod metered;
 mod pace;
 mod reads;

@@ -73,6 +73,8 @@ mod config;
 mod data_extent;
 mod disks;
 mod error;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod handle;
 mod inbox;
 mod latest;

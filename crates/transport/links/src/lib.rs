@@ -49,6 +49,8 @@
 mod backoff;
 mod error;
 mod exit_detection;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod hello;
 mod inbound;
 mod meter;

@@ -64,11 +64,11 @@ pub enum SnapshotMessage {
     },
 }
 
-fn resume_header(offset: u64, header: &[u8]) -> Bytes {
+pub(crate) fn resume_header(offset: u64, header: &[u8]) -> Bytes {
     [RESUME_PREFIX, &offset.to_le_bytes(), header].concat().into()
 }
 
-fn parse_resume_header(header: &[u8]) -> Option<(u64, &[u8])> {
+pub(crate) fn parse_resume_header(header: &[u8]) -> Option<(u64, &[u8])> {
     let mut rest = header.strip_prefix(RESUME_PREFIX)?;
     Some((rest.try_get_u64_le().ok()?, rest))
 }

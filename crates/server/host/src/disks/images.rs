@@ -64,8 +64,8 @@ impl ImageSnapshots {
     ) -> Option<(Bytes, Snapshot)> {
         let format = self.format().filter(|format| *format == accepted_format)?;
         let reader = state.snapshot.view().read_image()?;
-        let header = [&header_prefix(format), &reader.bytes().to_le_bytes()[..], header].concat();
-        Some((header.into(), Box::new(ImageChunks { reader, images: Arc::clone(self) })))
+        let header = encode_header(format, reader.bytes(), header);
+        Some((header, Box::new(ImageChunks { reader, images: Arc::clone(self) })))
     }
 
     /// Verifies an incoming image, and stores it next to the engine's current files. Returns the
@@ -76,16 +76,14 @@ impl ImageSnapshots {
         header: &Bytes,
         source: &mut dyn Source,
     ) -> Result<(Bytes, SpoolTicket), UnreadableSnapshot> {
-        let rest = self.format().and_then(|format| header.strip_prefix(&header_prefix(format)[..]));
-        let mut rest = rest.ok_or_else(|| rejected("this engine does not accept its format"))?;
-        let image_bytes = rest.try_get_u64_le().map_err(rejected)?;
+        let (image_bytes, node_header) = decode_header(self.format(), header)?;
         self.check_space(image_bytes)?;
         let ticket = self.spool.reserve().map_err(rejected)?;
         self.store(source).inspect_err(|_| {
             self.stores.discard_image();
             self.spool.discard(ticket);
         })?;
-        Ok((header.slice_ref(rest), ticket))
+        Ok((header.slice_ref(node_header), ticket))
     }
 
     fn store(&self, source: &mut dyn Source) -> Result<(), UnreadableSnapshot> {
@@ -130,6 +128,20 @@ impl ImageSnapshots {
             *self.failed_at.lock() = Some(Instant::now());
         }
     }
+}
+
+pub(crate) fn encode_header(format: &str, image_bytes: u64, node_header: &[u8]) -> Bytes {
+    [&header_prefix(format), &image_bytes.to_le_bytes()[..], node_header].concat().into()
+}
+
+/// Returns the size of the image, and the node's header.
+pub(crate) fn decode_header<'a>(
+    accepted_format: Option<&str>,
+    header: &'a [u8],
+) -> Result<(u64, &'a [u8]), UnreadableSnapshot> {
+    let rest = accepted_format.and_then(|format| header.strip_prefix(&header_prefix(format)[..]));
+    let mut rest = rest.ok_or_else(|| rejected("this engine does not accept its format"))?;
+    Ok((rest.try_get_u64_le().map_err(rejected)?, rest))
 }
 
 fn header_prefix(format: &str) -> Vec<u8> {
