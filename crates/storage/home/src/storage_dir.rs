@@ -216,6 +216,14 @@ impl StorageDirKind {
         with_checksum(&format!("{}format {format}\n{name} {content_number}\n", self.magic()))
     }
 
+    /// Returns whether the directory has a content directory, and nothing that this component would
+    /// not create.
+    fn has_only_own_files(&self, directory: &Path) -> Result<bool, Fault> {
+        let (mut names, prefix) = (entry_names(directory)?, format!("{}-", self.content));
+        names.retain(|name| ![LOCK_FILE, self.marker, &self.temporary_marker()].contains(&&**name));
+        Ok(!names.is_empty() && names.iter().all(|name| name.starts_with(&prefix)))
+    }
+
     /// Returns the number of the current content directory, or `None` if there is no marker and the
     /// directory contains no unrelated files.
     fn read_marker(&self, directory: &Path) -> Result<Option<u64>, Fault> {
@@ -237,12 +245,14 @@ impl StorageDirKind {
             }
             Err(error) => return Err(Fault::io("reading", &path, &error)),
         };
-        let text = std::str::from_utf8(&bytes).ok();
-        let Some(text) = text.filter(|text| text.starts_with(&self.magic())) else {
-            return Err(foreign(format!("{} has another owner", path.display())));
-        };
+        let text = &*String::from_utf8_lossy(&bytes);
         let body = text.rfind("sum ").map_or(text, |at| &text[..at]);
-        if text != with_checksum(body) {
+        let is_intact = text == with_checksum(body);
+        // Damage can also hit the line that names the owner.
+        if !text.starts_with(&self.magic()) && (is_intact || !self.has_only_own_files(directory)?) {
+            return Err(foreign(format!("{} has another owner", path.display())));
+        }
+        if !is_intact {
             return Err(Fault::corrupt(&path, "its checksum is wrong"));
         }
         let number = |name: &str| {
