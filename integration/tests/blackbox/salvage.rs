@@ -84,6 +84,23 @@ fn a_complete_log_replaces_a_missing_or_damaged_engine() {
     }
 }
 
+/// Neither opening the engine nor replaying the log reads this value.
+#[test]
+fn a_complete_log_replaces_an_engine_with_a_damaged_value() {
+    let mut cluster = Cluster::start(1);
+    let (etcdctl, file) = (cluster.own_etcdctl(), cluster.path().join("salvaged.db"));
+    for key in ["a", "b", "c", "d", "e"] {
+        etcdctl.run(&["put", key, &format!("value-of-{key}{}", "x".repeat(8_000))]);
+    }
+    cluster.terminate(0);
+    let data_dir = &cluster.members[0].data_dir;
+    flip_bit(&data_dir.join("member/lsm"), "value-of-c");
+    let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
+    let report =
+        succeed(salvage.args(["snapshot", "salvage", "--data-dir"]).args([data_dir, &file]));
+    assert!(report.contains("damaged") && report.contains("Missing: nothing"), "{report}");
+}
+
 #[test]
 fn the_log_of_another_cluster_is_not_applied() {
     let [own, other] = [1, 5].map(|keys| {

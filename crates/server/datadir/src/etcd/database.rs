@@ -308,8 +308,8 @@ fn write_items(
     on_progress: ProgressFn<'_>,
     produce_items: impl FnOnce(ItemVisitor<'_>) -> Result<io::Result<()>, Fault>,
 ) -> Result<u64, Error> {
-    let mut done = 0_u64;
-    write(path, |writer| {
+    let (mut done, mut engine_fault) = (0_u64, None);
+    let written = write(path, |writer| {
         let dumped = produce_items(&mut |item: DumpItem<'_>| match item {
             DumpItem::BucketStart(name) => writer.bucket(name.as_bytes()),
             DumpItem::Record(key, value) => {
@@ -320,7 +320,9 @@ fn write_items(
                 writer.put(key, value)
             }
         });
-        dumped.map_err(io::Error::other)?
-    })?;
+        dumped.map_err(|fault| io::Error::other(engine_fault.insert(fault).clone()))?
+    });
+    // A damaged engine is not a failure of the output file, and a salvage must tell them apart.
+    engine_fault.map_or(written, |fault| Err(fault.into()))?;
     Ok(done)
 }
