@@ -7,8 +7,10 @@
 //! - A *claim* announces that a writer is about to commit a backup with a certain number.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use recovery::succession::Provenance;
 
 use crate::bucket::ListedObject;
 use crate::error::{Error, ReadFailure};
@@ -129,6 +131,15 @@ impl<'a> Catalog<'a> {
     pub(crate) fn is_before_pruned_gap(&self, number: u64) -> bool {
         let next = self.numbers.range(number + 1..).next();
         self.has_hold(number + 1) && next.is_some_and(|next| *next > number + 1)
+    }
+
+    /// Returns whether any backup has a peer URL of this cluster. An unreadable manifest counts as
+    /// one that has none, because it must not block the search.
+    pub(crate) async fn lists_address_of(&self, cluster: &Provenance) -> bool {
+        let shares_address = |read: Result<Manifest, Error>| {
+            ready(read.is_ok_and(|backup| backup.provenance().shares_address(cluster)))
+        };
+        self.manifests(self.numbers.iter().rev().copied()).any(shares_address).await
     }
 
     pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {

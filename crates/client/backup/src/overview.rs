@@ -9,6 +9,7 @@
 //! - A *tip* is the last backup of a history: the one before a hold, or the newest.
 
 use proto::autopilotpb::BackupProblem;
+use recovery::TimelineRelation;
 use recovery::succession::{BackupProblemKind, ClusterPlacement, Provenance, has_second_writer};
 
 use crate::catalog::Catalog;
@@ -99,8 +100,8 @@ impl StoreOverview {
         Some(problem(reason, evidence, (target, recipients)))
     }
 
-    /// Determines whether `cluster` shares a peer URL or its timeline with an earlier writer, or
-    /// has reserved this store as its backup target when it was restored from it.
+    /// Determines whether `cluster` shares a peer URL with an earlier writer, or has reserved this
+    /// store as its backup target when it was restored from it.
     pub async fn placement(
         &self,
         store: &BackupStore,
@@ -108,7 +109,17 @@ impl StoreOverview {
     ) -> Result<ClusterPlacement, Error> {
         let restore_reservations = store.reservations_of(&cluster.peer_urls).await?;
         let newest = self.newest().map_or(0, |newest| newest.number);
-        Ok(cluster.placement(&provenances(&self.tips), newest, &restore_reservations))
+        let placement = cluster.placement(&provenances(&self.tips), newest, &restore_reservations);
+        // A copy can continue a chain, whose tip then has only the copy's addresses. Reading every
+        // manifest is slow, so do that only for a fork that would otherwise be refused.
+        let is_fork = |newest: &Manifest| cluster.timeline.compare(newest.timeline()).is_fork();
+        if placement == ClusterPlacement::Elsewhere
+            && self.newest().is_some_and(is_fork)
+            && Catalog::read(store).await?.lists_address_of(cluster).await
+        {
+            return Ok(ClusterPlacement::KnownWriter);
+        }
+        Ok(placement)
     }
 
     pub(crate) async fn read(catalog: &Catalog<'_>) -> Result<Self, Error> {
@@ -150,16 +161,24 @@ impl StoreOverview {
         lines
     }
 
-    /// Describes how many writes are in `tip` but not in the newest backup. Returns `None` if there
-    /// are none, or if the two backups are not on forked timelines. A timeline forks when a cluster
-    /// is restored or force-started.
+    /// Describes how many writes are in `tip` but not in the newest backup. Returns `None` if none
+    /// are known. They are known if the timeline has forked, because a cluster was restored or
+    /// force-started, or if the revision has gone back, as with an old copy of the data.
     pub(crate) fn describe_lost_writes(&self, tip: &Manifest) -> Option<String> {
-        let newest_timeline = self.newest()?.timeline();
-        let lost_writes = tip.timeline().writes_since_fork(newest_timeline, tip.revision);
-        (newest_timeline.compare(tip.timeline()).is_fork() && lost_writes > 0).then(|| {
+        let newest = self.newest()?;
+        let (count, qualifier) = match newest.timeline().compare(tip.timeline()) {
+            TimelineRelation::Same => {
+                (u64::try_from(tip.revision - newest.revision).ok()?, "at least ")
+            }
+            relation if relation.is_fork() => {
+                (tip.timeline().writes_since_fork(newest.timeline(), tip.revision), "")
+            }
+            _ => return None,
+        };
+        let number = tip.number;
+        (count > 0).then(|| {
             format!(
-                "backup {} is ahead, with writes that the newest lacks: {lost_writes}",
-                tip.number
+                "backup {number} is ahead, with writes that the newest lacks: {qualifier}{count}"
             )
         })
     }

@@ -236,8 +236,7 @@ impl BackupPlanner<'_> {
                     true => "another writer has saved the backup before it",
                     false => "its data may not continue the backup before it",
                 };
-                let follows_copy =
-                    attempt.is_foreign && !source.provenance.shares_address(previous.provenance());
+                let follows_copy = self.follows_copy(attempt).await?;
                 plan.hold = Some(RetentionHold { reason, follows_copy });
                 reason.clone_into(&mut plan.extension.reason);
             }
@@ -256,6 +255,20 @@ impl BackupPlanner<'_> {
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);
         plan.extension.clock = clock.advanced_by(waited.unwrap_or_default().1);
         Ok(plan)
+    }
+
+    /// Returns whether the previous backup is certain to come from another cluster on this
+    /// timeline. The backup's identity decides that. Without one, its data does.
+    async fn follows_copy(&self, attempt: BackupAttempt) -> Result<bool, Error> {
+        let Self { source, previous, .. } = *self;
+        if source.provenance.shares_address(previous.provenance()) {
+            return Ok(false);
+        }
+        if previous.provenance().identity.is_some() {
+            return Ok(attempt.is_foreign);
+        }
+        Ok(attempt.relation == TimelineRelation::Same
+            && source.compare_hashes(previous, HashInput::Stored).await? == Continuity::Differs)
     }
 
     /// Gathers the inputs of [`BackupAttempt::decide`]. It starts from the worst case, and compares

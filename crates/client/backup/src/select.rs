@@ -143,11 +143,9 @@ impl Catalog<'_> {
             RestorePoint::Time(time, last_number) => self.find_by_time(time, last_number).await?,
         };
         let mut selection = found.ok_or_else(|| self.not_found(point))?;
-        if matches!(point, RestorePoint::Newest) {
-            let earlier_tip = overview.tips().iter().rev().nth(1);
-            selection
-                .warnings
-                .extend(earlier_tip.and_then(|tip| overview.describe_lost_writes(tip)));
+        if !overview.is_held(&selection.backup) {
+            let tips = overview.tips().iter();
+            selection.warnings.extend(tips.filter_map(|tip| overview.describe_lost_writes(tip)));
         }
         selection.warnings.extend(overview.read_error);
         selection.warnings.extend(self.corruption_warning(&selection.backup).await);

@@ -186,7 +186,7 @@ impl SourceMember {
         Ok(self.provenance.continuity(backup.provenance(), backup.origin.raft_index, hashes))
     }
 
-    async fn compare_hashes(
+    pub(crate) async fn compare_hashes(
         &self,
         backup: &Manifest,
         input: HashInput,

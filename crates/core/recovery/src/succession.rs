@@ -19,8 +19,7 @@
 //! | unknown, as with etcd | same chain | new chain | refused |
 //! | unrelated | hold | refused | refused |
 //!
-//! A fork whose timeline is that of an earlier writer counts as one at a known address. A cluster
-//! whose target was chosen by `etcdd init --restore` gets a hold instead of a refusal.
+//! A cluster whose target was chosen by `etcdd init --restore` gets a hold instead of a refusal.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -84,10 +83,10 @@ pub enum ClusterPlacement {
     /// `etcdd init --restore` chose the target for this cluster, and no backup has been saved
     /// since.
     RestoreTarget,
-    /// The cluster shares an address or its timeline with an earlier writer, or chose the target in
-    /// an earlier restore.
+    /// The cluster shares an address with an earlier writer, or chose the target in an earlier
+    /// restore.
     KnownWriter,
-    /// The cluster shares neither an address nor its timeline with any earlier writer.
+    /// The cluster shares no address with any earlier writer.
     Elsewhere,
 }
 
@@ -216,7 +215,7 @@ impl Provenance {
     }
 
     /// Determines how this cluster's location relates to the target's earlier writers. `tips`
-    /// contains the last backup before each hold, and the newest backup, whose number is `newest`.
+    /// contains backups of those writers, and `newest` is the number of the newest backup.
     /// `restore_points` has an element for each time that `etcdd init --restore` chose the target
     /// on one of the cluster's machines: the number of the backup that was then the newest.
     #[must_use]
@@ -226,14 +225,9 @@ impl Provenance {
         newest: u64,
         restore_points: &[u64],
     ) -> ClusterPlacement {
-        // A clone can continue this cluster's chain, and the tip then has the clone's addresses.
-        let has_written = |tip: &&Self| {
-            self.shares_address(tip)
-                || self.timeline.compare(&tip.timeline) == TimelineRelation::Same
-        };
         if restore_points.contains(&newest) {
             ClusterPlacement::RestoreTarget
-        } else if !restore_points.is_empty() || tips.iter().any(has_written) {
+        } else if !restore_points.is_empty() || tips.iter().any(|tip| self.shares_address(tip)) {
             ClusterPlacement::KnownWriter
         } else {
             ClusterPlacement::Elsewhere
@@ -375,17 +369,6 @@ mod tests {
             [true, false]
         );
         assert!(!repaired.found_source_corrupt(&Provenance { member: 8, ..backup }, 9));
-    }
-
-    #[test]
-    fn a_cluster_is_still_a_known_writer_after_a_clone_has_continued_its_chain() {
-        let tips = [&provenance("clone", "b,a@5"), &provenance("older clone", "a")];
-        for (cluster, expected) in [
-            (provenance("here", "b,a@5"), ClusterPlacement::KnownWriter),
-            (provenance("here", "c,b@7,a@5"), ClusterPlacement::Elsewhere),
-        ] {
-            assert_eq!(cluster.placement(&tips, 2, &[]), expected);
-        }
     }
 
     #[test]

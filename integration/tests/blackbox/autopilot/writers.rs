@@ -165,6 +165,56 @@ fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
     assert!(target.restore_keys(&etcdctl, &[]).unwrap_err().contains("two clusters have saved"));
 }
 
+/// Without scheduled backups, the cluster has no identities that tell it from a copy.
+#[test]
+fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
+    for (has_moved, message) in [(true, "two clusters have saved"), (false, "is ahead")] {
+        let [target, _] = BackupTarget::plain_and_encrypted();
+        let mut original = Cluster::start(1);
+        let (old, etcdctl) =
+            (original.path().join("old"), original.own_etcdctl().with_long_timeout());
+        etcdctl.run(&["put", "first", ""]);
+        original.members[0].terminate();
+        copy(&original.members[0].data_dir, &old);
+        original.members[0].start();
+        etcdctl.run(&["put", "second", ""]);
+        etcdctl.run(&["backup", "save", &target.path]);
+        original.members[0].terminate();
+
+        let mut clone =
+            if has_moved { Cluster::prepare(Server::under_test(), 1, &[]) } else { original };
+        let saved = target.directory.path().join("db").display().to_string();
+        copy(&old, &clone.members[0].data_dir);
+        clone.start_all();
+        let etcdctl = clone.own_etcdctl().with_long_timeout();
+        etcdctl.run(&["backup", "save", &target.path]);
+        let restored = etcdctl.output(&["backup", "restore", &target.path, &saved], "");
+        assert!(String::from_utf8_lossy(&restored.stderr).contains(message), "{restored:?}");
+        assert_eq!(restored.status.success(), !has_moved);
+    }
+}
+
+#[test]
+fn a_forced_cluster_can_save_after_a_copy_has_continued_its_chain() {
+    let [target, _] = BackupTarget::plain_and_encrypted();
+    let mut original = Cluster::start(1);
+    let etcdctl = original.own_etcdctl().with_long_timeout();
+    etcdctl.run(&["put", "first", ""]);
+    etcdctl.run(&["backup", "save", &target.path]);
+    original.members[0].terminate();
+    let mut clone = Cluster::prepare(Server::under_test(), 1, &[]);
+    copy(&original.members[0].data_dir, &clone.members[0].data_dir);
+    clone.start_all();
+    let clone_etcdctl = clone.own_etcdctl().with_long_timeout();
+    clone_etcdctl.run(&["put", "of-the-copy", ""]);
+    clone_etcdctl.run(&["backup", "save", &target.path]);
+    assert!(target.held_numbers(&clone_etcdctl).is_empty(), "the copy has continued the chain");
+
+    force_new_cluster(&mut original.members[0]);
+    etcdctl.run(&["backup", "save", &target.path]);
+    assert_eq!(target.held_numbers(&etcdctl), [1, 2]);
+}
+
 #[test]
 fn backups_expire_although_manual_ones_are_saved_in_each_interval() {
     let [target, _] = BackupTarget::plain_and_encrypted();

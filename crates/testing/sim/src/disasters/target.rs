@@ -104,11 +104,11 @@ impl DisasterRun<'_> {
         let (cluster, saved) = (&next.provenance, &newest.provenance);
         let reserved = self.reservations.iter().filter(|(machine, _)| self.runs_on(at, *machine));
         let reserved = Vec::from_iter(reserved.map(|(_, number)| *number));
-        let chain_tips = Vec::from_iter(self.chain_tips().map(|tip| &tip.provenance));
+        let writers = Vec::from_iter(self.backups.iter().map(|backup| &backup.provenance));
         let attempt = BackupAttempt {
             relation: cluster.timeline.compare(&saved.timeline),
             is_foreign: saved.is_foreign_to(&self.disk(at).ledger),
-            placement: cluster.placement(&chain_tips, newest.number, &reserved),
+            placement: cluster.placement(&writers, newest.number, &reserved),
             data: cluster.continuity(saved, newest.state.len() as u64, hashes),
         };
         attempt.decide()
@@ -117,12 +117,6 @@ impl DisasterRun<'_> {
     /// Returns whether `machine` is a voter in the cluster of member `at`.
     fn runs_on(&self, at: usize, machine: usize) -> bool {
         self.disk(at).voters.contains(&machine)
-    }
-
-    /// Returns the last backup before each retention hold, and the newest backup.
-    fn chain_tips(&self) -> impl Iterator<Item = &Backup> {
-        let ends = self.holds.iter().chain([&u64::MAX]);
-        ends.filter_map(|end| self.backups.iter().rfind(|backup| backup.number < *end))
     }
 
     /// Checks that a rejected backup was rejected for a valid reason. Either the cluster shares no
@@ -151,7 +145,6 @@ impl DisasterRun<'_> {
             "the backup of machine {at} does not restore its state"
         );
         let is_foreign = at >= PRODUCTION
-            && self.backups.iter().all(|backup| backup.history != next.history)
             && newest.history != next.history
             && newest.forks.iter().all(|(history, _)| *history != next.history)
             && self.reservations.iter().all(|(machine, _)| *machine != at)
