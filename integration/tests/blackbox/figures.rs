@@ -38,7 +38,9 @@ fn limits_defaults_and_initial_values_match_etcd() {
     let mut cluster = Cluster::start(1);
     let url = cluster.members[0].client_url.clone();
     let mut rows = settings(&mut cluster);
-    let streams = RawHttp2Client::connect(&url).settings[&MAX_CONCURRENT_STREAMS];
+    // etcd omits the setting, which means that there is no limit.
+    let streams = RawHttp2Client::connect(&url).settings.get(&MAX_CONCURRENT_STREAMS).copied();
+    let streams = streams.unwrap_or(u32::MAX);
     rows.push(("streams of a connection", "4294967295", streams.to_string()));
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.expect("a Tokio runtime can be created").block_on(async {
