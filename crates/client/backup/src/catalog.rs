@@ -7,7 +7,6 @@
 //! - A *claim* announces that a writer is about to commit a backup with a certain number.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::ready;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use recovery::succession::Provenance;
@@ -133,13 +132,21 @@ impl<'a> Catalog<'a> {
         self.has_hold(number + 1) && next.is_some_and(|next| *next > number + 1)
     }
 
-    /// Returns whether any backup has a peer URL of this cluster. An unreadable manifest counts as
-    /// one that has none, because it must not block the search.
-    pub(crate) async fn lists_address_of(&self, cluster: &Provenance) -> bool {
-        let shares_address = |read: Result<Manifest, Error>| {
-            ready(read.is_ok_and(|backup| backup.provenance().shares_address(cluster)))
-        };
-        self.manifests(self.numbers.iter().rev().copied()).any(shares_address).await
+    /// Returns whether any intact backup has a peer URL of this cluster. Fails only if the result
+    /// depends on a manifest that could not be read.
+    pub(crate) async fn lists_address_of(&self, cluster: &Provenance) -> Result<bool, Error> {
+        let mut reads = stream::iter(self.numbers.iter().rev().copied())
+            .map(|number| self.manifest(number))
+            .buffered(CONCURRENT_READS_MAX);
+        let mut not_found = Ok(false);
+        while let Some(read) = reads.next().await {
+            match read {
+                Ok(backup) if backup.provenance().shares_address(cluster) => return Ok(true),
+                Ok(_) | Err(ReadFailure::Damaged(_)) => {}
+                Err(ReadFailure::Unreadable(error)) => not_found = Err(error),
+            }
+        }
+        not_found
     }
 
     pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {

@@ -112,10 +112,13 @@ impl StoreOverview {
         let placement = cluster.placement(&provenances(&self.tips), newest, &restore_reservations);
         // A copy can continue a chain, whose tip then has only the copy's addresses. Reading every
         // manifest is slow, so do that only for a fork that would otherwise be refused.
-        let is_fork = |newest: &Manifest| cluster.timeline.compare(newest.timeline()).is_fork();
+        let is_fork = |newest: &Manifest| {
+            let relation = cluster.timeline.compare(newest.timeline());
+            matches!(relation, TimelineRelation::Descendant | TimelineRelation::Diverged)
+        };
         if placement == ClusterPlacement::Elsewhere
             && self.newest().is_some_and(is_fork)
-            && Catalog::read(store).await?.lists_address_of(cluster).await
+            && Catalog::read(store).await?.lists_address_of(cluster).await?
         {
             return Ok(ClusterPlacement::KnownWriter);
         }
@@ -161,10 +164,24 @@ impl StoreOverview {
         lines
     }
 
+    /// Returns a warning for each held history. A higher revision does not prove that the newest
+    /// backup has its writes, because an old copy of the cluster can overtake the original.
+    pub(crate) fn held_history_warnings(&self) -> impl Iterator<Item = String> {
+        self.tips.iter().filter(|tip| self.is_held(tip)).map(|tip| {
+            self.describe_lost_writes(tip).unwrap_or_else(|| {
+                let Manifest { number, time, revision, .. } = tip;
+                format!(
+                    "backup {number} ({time:.3}, revision {revision}) ends an earlier history, \
+                     which may have writes that the newest backup lacks"
+                )
+            })
+        })
+    }
+
     /// Describes how many writes are in `tip` but not in the newest backup. Returns `None` if none
     /// are known. They are known if the timeline has forked, because a cluster was restored or
     /// force-started, or if the revision has gone back, as with an old copy of the data.
-    pub(crate) fn describe_lost_writes(&self, tip: &Manifest) -> Option<String> {
+    fn describe_lost_writes(&self, tip: &Manifest) -> Option<String> {
         let newest = self.newest()?;
         let (count, qualifier) = match newest.timeline().compare(tip.timeline()) {
             TimelineRelation::Same => {

@@ -144,8 +144,7 @@ impl Catalog<'_> {
         };
         let mut selection = found.ok_or_else(|| self.not_found(point))?;
         if !overview.is_held(&selection.backup) {
-            let tips = overview.tips().iter();
-            selection.warnings.extend(tips.filter_map(|tip| overview.describe_lost_writes(tip)));
+            selection.warnings.extend(overview.held_history_warnings());
         }
         selection.warnings.extend(overview.read_error);
         selection.warnings.extend(self.corruption_warning(&selection.backup).await);

@@ -14,7 +14,7 @@ use crate::debug::metric;
 use crate::disk_full::Disk;
 use crate::doctor::{Report, commands_in, run_in_shell};
 use crate::stale_logs::copy;
-use crate::timelines::force_new_cluster;
+use crate::timelines::{FORCE, force_new_cluster};
 
 /// A backup directory whose name needs shell quoting, and whether its backups are encrypted.
 struct BackupTarget {
@@ -168,7 +168,13 @@ fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
 /// Without scheduled backups, the cluster has no identities that tell it from a copy.
 #[test]
 fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
-    for (has_moved, message) in [(true, "two clusters have saved"), (false, "is ahead")] {
+    for (has_moved, writes_of_copy, forced_starts, message) in [
+        (true, 0, 0, "two clusters have saved"),
+        (false, 0, 0, "backup 1 is ahead"),
+        (false, 0, 2, "backup 1 is ahead"),
+        (false, 3, 0, "revision 3) ends an earlier history"),
+        (false, 3, 1, "revision 3) ends an earlier history"),
+    ] {
         let [target, _] = BackupTarget::plain_and_encrypted();
         let mut original = Cluster::start(1);
         let (old, etcdctl) =
@@ -187,7 +193,15 @@ fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
         copy(&old, &clone.members[0].data_dir);
         clone.start_all();
         let etcdctl = clone.own_etcdctl().with_long_timeout();
+        (0..writes_of_copy).for_each(|_| drop(etcdctl.run(&["put", "of-the-copy", ""])));
+        for _ in 0..forced_starts {
+            force_new_cluster(&mut clone.members[0]);
+            clone.members[0].remove_flags(FORCE);
+            clone.members[0].restart();
+            etcdctl.run(&["backup", "save", &target.path]);
+        }
         etcdctl.run(&["backup", "save", &target.path]);
+        assert_eq!(target.held_numbers(&etcdctl).len(), forced_starts.max(1));
         let restored = etcdctl.output(&["backup", "restore", &target.path, &saved], "");
         assert!(String::from_utf8_lossy(&restored.stderr).contains(message), "{restored:?}");
         assert_eq!(restored.status.success(), !has_moved);
@@ -211,6 +225,13 @@ fn a_forced_cluster_can_save_after_a_copy_has_continued_its_chain() {
     assert!(target.held_numbers(&clone_etcdctl).is_empty(), "the copy has continued the chain");
 
     force_new_cluster(&mut original.members[0]);
+    // Only the first manifest has the cluster's address. A read error is no reason to refuse.
+    let first = Path::new(&target.path).join("backup-0000000001.json");
+    let manifest = fs::read_to_string(&first).unwrap();
+    fs::write(&first, r#"{"format": 999}"#).unwrap();
+    let error = etcdctl.try_run(&["backup", "save", &target.path]).unwrap_err();
+    assert!(error.contains("backup-0000000001.json"), "{error}");
+    fs::write(&first, manifest).unwrap();
     etcdctl.run(&["backup", "save", &target.path]);
     assert_eq!(target.held_numbers(&etcdctl), [1, 2]);
 }
