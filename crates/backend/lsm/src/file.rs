@@ -115,9 +115,14 @@ impl TreeDir {
         let open = |listed: &ManifestEntry| {
             let guard = self.new_file_with_id(listed.id);
             guard.is_in_manifest.store(true, Ordering::Release);
-            guard.open(listed.checksum, listed.base_seqno)
+            let file = guard.open(listed.checksum, listed.base_seqno)?;
+            // Other members have intact files with the same names, but with other records.
+            match listed.created_ns.is_none_or(|created_ns| created_ns == file.created_ns()) {
+                true => Ok(file),
+                false => Err(fault::corrupt(&file.path, "it belongs to another database")),
+            }
         };
-        let files = listed.iter().map(open).collect::<Result<_, _>>()?;
+        let files = listed.iter().map(open).collect::<Result<_, Fault>>()?;
         let listed: HashSet<TableId> = listed.iter().map(|listed| listed.id).collect();
         let to_fault = |error| Fault::from(home::Fault::reading(&self.sst_dir(), &error));
         for entry in fs::read_dir(self.sst_dir()).map_err(to_fault)? {
@@ -202,7 +207,17 @@ impl Drop for FileGuard {
 impl SstFile {
     /// Returns the file's manifest entry.
     pub(crate) fn manifest_entry(&self) -> ManifestEntry {
-        ManifestEntry { id: self.id(), checksum: self.checksum(), base_seqno: self.global_seqno() }
+        ManifestEntry {
+            id: self.id(),
+            checksum: self.checksum(),
+            base_seqno: self.global_seqno(),
+            created_ns: Some(self.created_ns()),
+        }
+    }
+
+    /// Returns the creation time that is stored in the file.
+    pub(crate) fn created_ns(&self) -> u64 {
+        u64::try_from(u128::from(self.metadata.created_at)).unwrap_or(u64::MAX)
     }
 
     /// Marks the file as listed in the manifest, so that dropping it does not delete it.

@@ -84,7 +84,8 @@ impl IncomingImage {
             return Err(corrupt_image("the header of a file is malformed"));
         }
         let (id, checksum) = (chunk.get_u64_le(), Checksum::from_raw(chunk.get_u128_le()));
-        let entry = ManifestEntry { id, checksum, base_seqno: chunk.get_u64_le() };
+        let entry =
+            ManifestEntry { id, checksum, base_seqno: chunk.get_u64_le(), created_ns: None };
         // An SST file embeds its ID, so it must keep the ID that it had on the sender.
         let guard = self.dir.new_file_with_id(id);
         let handle = fs::File::create_new(guard.path());
@@ -108,7 +109,7 @@ impl IncomingImage {
             self.current_file = Some(file);
             return Ok(());
         }
-        let ManifestEntry { id, checksum, base_seqno } = file.entry;
+        let ManifestEntry { id, checksum, base_seqno, .. } = file.entry;
         if file.checksum.digest128() != checksum.into_u128() {
             return Err(corrupt_image(&format!(
                 "the sender's file {id} does not match its checksum"

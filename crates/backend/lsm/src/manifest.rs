@@ -14,6 +14,10 @@
 //! The section "flush_id" holds a u64 that changes with each flush. The redo file (a small
 //! write-ahead log) is valid only for the flush ID that it was written with. Releases up to 0.1.3
 //! drop that section when they write a manifest.
+//!
+//! The section "created" holds a u64 for each file, in the same order: the creation time that the
+//! file records. It identifies the file without reading all of it, as the checksum would require.
+//! Releases up to 0.1.4 drop that section.
 
 use std::fs;
 use std::io::{self, Cursor, Write};
@@ -52,6 +56,8 @@ pub(crate) struct ManifestEntry {
     pub(crate) checksum: Checksum,
     /// An offset that is added to the sequence numbers in the file.
     pub(crate) base_seqno: SeqNo,
+    /// The creation time that the file records, in nanoseconds, if it is known.
+    pub(crate) created_ns: Option<u64>,
 }
 
 /// Reads and updates a tree's manifest.
@@ -184,14 +190,14 @@ impl Drop for TreeManifest {
 fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::Error> {
     let mut levels: [&[Vec<SstFile>]; LEVELS as usize] = Default::default();
     (levels[LEVELS as usize - 1], levels[0]) = runs.split_at(runs.len().min(1));
-    let mut tables = vec![LEVELS];
+    let (mut tables, mut created) = (vec![LEVELS], Vec::new());
     for level in levels {
         tables.put_u8(u8::try_from(level.len()).expect("writes stall before a tree has 255 runs"));
         for run in level.iter().rev() {
             tables.put_u32_le(u32::try_from(run.len()).expect("a run has fewer than 2^32 files"));
-            for ManifestEntry { id, checksum, base_seqno } in
-                run.iter().map(SstFile::manifest_entry)
-            {
+            for file in run {
+                let ManifestEntry { id, checksum, base_seqno, .. } = file.manifest_entry();
+                created.put_u64_le(file.created_ns());
                 tables.put_u64_le(id);
                 tables.put_u8(XXH3);
                 tables.put_u128_le(checksum.into_u128());
@@ -200,9 +206,8 @@ fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::
         }
     }
     let mut archive = sfa::Writer::from_writer(Cursor::new(Vec::new()));
-    for (name, bytes) in
-        FORMAT_SECTIONS.into_iter().chain(FIXED_SECTIONS).chain([("tables", &tables[..])])
-    {
+    let file_sections = [("tables", &tables[..]), ("created", &created[..])];
+    for (name, bytes) in FORMAT_SECTIONS.into_iter().chain(FIXED_SECTIONS).chain(file_sections) {
         archive.start(name)?;
         archive.write_all(bytes)?;
     }
@@ -223,17 +228,20 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(Vec<ManifestEntry>, Option<u64>)
     };
     let is_known = FORMAT_SECTIONS.into_iter().all(|(name, bytes)| section(name) == Some(bytes));
     let flush_id = section("flush_id").and_then(|mut id| id.try_get_u64_le().ok());
-    Some((decode_files(section("tables").filter(|_| is_known)?).ok()?, flush_id))
+    let (tables, created) = (section("tables").filter(|_| is_known)?, section("created"));
+    Some((decode_files(tables, created.unwrap_or_default()).ok()?, flush_id))
 }
 
-fn decode_files(mut bytes: &[u8]) -> Result<Vec<ManifestEntry>, TryGetError> {
+fn decode_files(mut bytes: &[u8], mut created: &[u8]) -> Result<Vec<ManifestEntry>, TryGetError> {
     let mut files = Vec::new();
     for _level in 0..bytes.try_get_u8()? {
         for _run in 0..bytes.try_get_u8()? {
             for _ in 0..bytes.try_get_u32_le()? {
                 let (id, _kind) = (bytes.try_get_u64_le()?, bytes.try_get_u8()?);
                 let checksum = Checksum::from_raw(bytes.try_get_u128_le()?);
-                files.push(ManifestEntry { id, checksum, base_seqno: bytes.try_get_u64_le()? });
+                let (base_seqno, created_ns) =
+                    (bytes.try_get_u64_le()?, created.try_get_u64_le().ok());
+                files.push(ManifestEntry { id, checksum, base_seqno, created_ns });
             }
         }
     }

@@ -84,6 +84,22 @@ fn reported_corrupt_file(directory: &Path) -> PathBuf {
 }
 
 #[test]
+fn an_intact_file_from_another_engine_is_corrupt() {
+    let [(own_dir, own), (_other_dir, other)] = ["own", "other"].map(|value| {
+        let temp_dir = tempfile::tempdir().expect("there is room for a directory");
+        let (engine, mut batch) = (open(temp_dir.path()).expect("the engine opens"), Batch::new());
+        batch.put(TABLE, key(0), value);
+        engine.write(batch).and_then(|()| engine.sync()).expect("it is synced");
+        drop(engine);
+        let file = list_files(&temp_dir.path().join("tree-1/tables")).remove(0);
+        (temp_dir, file)
+    });
+    assert_eq!(own.file_name(), other.file_name());
+    fs::copy(other, &own).expect("the directory is the test's");
+    assert_eq!(reported_corrupt_file(own_dir.path()), own);
+}
+
+#[test]
 fn a_fault_names_the_corrupt_file() {
     for percent in [0, 30, 60] {
         let (_temp_dir, directory) = populated_directory();
