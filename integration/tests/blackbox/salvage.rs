@@ -102,6 +102,31 @@ fn a_complete_log_replaces_an_engine_with_a_damaged_value() {
 }
 
 #[test]
+fn a_damaged_engine_still_shows_that_a_stale_log_lacks_writes() {
+    let mut cluster = Cluster::start(1);
+    let [old_log, file] = ["old-log", "salvaged.db"].map(|name| cluster.path().join(name));
+    let (etcdctl, member) = (cluster.own_etcdctl(), &mut cluster.members[0]);
+    put(member, "first");
+    member.terminate();
+    copy(&wal_directory(member), &old_log);
+    let mark = member.data_dir.join("member/high-water-mark");
+    let old_mark = fs::read(&mark).expect("it exists");
+    member.start();
+    for key in ["a", "b", "c", "d", "e"] {
+        etcdctl.run(&["put", key, &format!("value-of-{key}{}", "x".repeat(8_000))]);
+    }
+    member.terminate();
+    copy(&old_log, &wal_directory(member));
+    fs::write(mark, old_mark).expect("it is writable");
+    flip_bit(&member.data_dir.join("member/lsm"), "value-of-c");
+    let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
+    let report = succeed(
+        salvage.args(["snapshot", "salvage", "--data-dir"]).args([&member.data_dir, &file]),
+    );
+    assert!(report.contains("Revision: 2 ") && report.contains("Missing: at least"), "{report}");
+}
+
+#[test]
 fn the_log_of_another_cluster_is_not_applied() {
     let [own, other] = [1, 5].map(|keys| {
         let mut cluster = Cluster::start(1);

@@ -79,8 +79,10 @@ impl SnapshotSave {
 impl DamagedCopy<'_> {
     /// Salvages from the member's engine, or from an empty one if that is missing or damaged.
     fn salvage(&self, on_progress: ProgressFn<'_>) -> Result<SalvageReport, Error> {
+        // The damaged engine may still show how far the member had applied its log.
+        let mut committed = self.original.high_water_mark()?.0;
         let damage = if self.original.stores.engine.is_there(&self.engine) {
-            match self.salvage_with(&self.engine, None, on_progress) {
+            match self.salvage_with(&self.engine, None, &mut committed, on_progress) {
                 Err(Error::Engine(
                     fault @ (backend::Fault::Corrupt { .. } | backend::Fault::Foreign { .. }),
                 )) => self.describe_with_original_paths(&fault),
@@ -89,19 +91,23 @@ impl DamagedCopy<'_> {
         } else {
             format!("the engine in {} is missing", self.original.engine.display())
         };
-        self.salvage_with(&self.target.scratch.join("empty"), Some(damage), on_progress)
+        let empty = self.target.scratch.join("empty");
+        self.salvage_with(&empty, Some(damage), &mut committed, on_progress)
     }
 
     /// Replays the log on the engine in the directory `engine`, and writes the snapshot file.
+    /// Raises `committed` to the engine's applied index, even if a later step fails.
     fn salvage_with(
         &self,
         engine: &Path,
         engine_damage: Option<String>,
+        committed: &mut u64,
         on_progress: ProgressFn<'_>,
     ) -> Result<SalvageReport, Error> {
         let backend = self.original.stores.engine.open_for_tools(engine)?;
         let mut machine = machine::open(&backend, LEARNERS_MAX)?;
         let engine_index = machine.published().applied.index.0;
+        *committed = engine_index.max(*committed);
         let log_damage = self.replay(&mut machine)?;
         if machine.published().applied.index == Index(0) {
             let engine = engine_damage.unwrap_or_else(|| "the engine is empty".to_owned());
@@ -116,7 +122,7 @@ impl DamagedCopy<'_> {
             revision: saved.revision,
             index: saved.index,
             replayed: saved.index - engine_index,
-            committed: self.original.high_water_mark()?.0.max(engine_index),
+            committed: *committed,
             engine_damage,
             log_damage,
         })
