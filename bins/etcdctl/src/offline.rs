@@ -10,7 +10,7 @@
 
 use std::path::{Path, PathBuf};
 
-use backup::{BackupStore, Identities, RestoreOptions, RestorePoint};
+use backup::{BackupSelection, BackupStore, Identities, RestoreOptions, RestorePoint};
 use client::Client;
 use tokio::runtime::Runtime;
 
@@ -120,7 +120,9 @@ impl OfflineSource {
     /// compacted in that backup, restores `revision` from an earlier one instead.
     pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, CliFailure> {
         if let Some(store) = self.backups()? {
-            let newest = runtime.block_on(backup::select(&store, RestorePoint::Newest))?.backup;
+            let BackupSelection { backup: newest, warnings, .. } =
+                runtime.block_on(backup::select(&store, RestorePoint::Newest))?;
+            warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
             let point = match (1..newest.compact_revision).contains(&revision) {
                 true => RestorePoint::Revision(revision, None),
                 false => RestorePoint::Number(newest.number),

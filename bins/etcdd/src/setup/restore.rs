@@ -95,6 +95,7 @@ pub(super) async fn select_backup(
     let mut restore = requested_restore(ctx);
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
     let selection = backup::select(&store, point).await?;
+    selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let (backup, revision) = (selection.backup.clone(), selection.revision);
     // Pin the selection, because the source cluster may add a backup in the meantime, and a
     // relative time such as `10m` keeps moving.
@@ -103,7 +104,6 @@ pub(super) async fn select_backup(
         restore.time = Some(time.to_string());
     } else if restore.time.take().is_some() {
         restore.revision = Some(revision).filter(|it| *it != backup.revision);
-        selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     }
     restore.number = Some(backup.number.cast_signed());
     restore.source = is_snapshot.then(|| target.to_owned());

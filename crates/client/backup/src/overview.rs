@@ -164,10 +164,11 @@ impl StoreOverview {
         lines
     }
 
-    /// Returns a warning for each held history. A higher revision does not prove that the newest
-    /// backup has its writes, because an old copy of the cluster can overtake the original.
-    pub(crate) fn held_history_warnings(&self) -> impl Iterator<Item = String> {
-        self.tips.iter().filter(|tip| self.is_held(tip)).map(|tip| {
+    /// Returns a warning for each history that ends before backup `selected`. A higher revision
+    /// does not prove that a later backup has its writes, because an old copy of the cluster can
+    /// overtake the original.
+    pub(crate) fn earlier_history_warnings(&self, selected: u64) -> impl Iterator<Item = String> {
+        self.tips.iter().filter(move |tip| tip.number < selected).map(|tip| {
             self.describe_lost_writes(tip).unwrap_or_else(|| {
                 let Manifest { number, time, revision, .. } = tip;
                 format!(
@@ -183,20 +184,16 @@ impl StoreOverview {
     /// force-started, or if the revision has gone back, as with an old copy of the data.
     fn describe_lost_writes(&self, tip: &Manifest) -> Option<String> {
         let newest = self.newest()?;
-        let (count, qualifier) = match newest.timeline().compare(tip.timeline()) {
-            TimelineRelation::Same => {
-                (u64::try_from(tip.revision - newest.revision).ok()?, "at least ")
-            }
+        let count = match newest.timeline().compare(tip.timeline()) {
+            TimelineRelation::Same => u64::try_from(tip.revision - newest.revision).ok()?,
             relation if relation.is_fork() => {
-                (tip.timeline().writes_since_fork(newest.timeline(), tip.revision), "")
+                tip.timeline().writes_since_fork(newest.timeline(), tip.revision)
             }
             _ => return None,
         };
         let number = tip.number;
         (count > 0).then(|| {
-            format!(
-                "backup {number} is ahead, with writes that the newest lacks: {qualifier}{count}"
-            )
+            format!("backup {number} is ahead, with writes that the newest lacks: at least {count}")
         })
     }
 }

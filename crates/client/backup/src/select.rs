@@ -143,9 +143,7 @@ impl Catalog<'_> {
             RestorePoint::Time(time, last_number) => self.find_by_time(time, last_number).await?,
         };
         let mut selection = found.ok_or_else(|| self.not_found(point))?;
-        if !overview.is_held(&selection.backup) {
-            selection.warnings.extend(overview.held_history_warnings());
-        }
+        selection.warnings.extend(overview.earlier_history_warnings(selection.backup.number));
         selection.warnings.extend(overview.read_error);
         selection.warnings.extend(self.corruption_warning(&selection.backup).await);
         Ok(selection)

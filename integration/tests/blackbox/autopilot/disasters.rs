@@ -296,6 +296,25 @@ fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exis
 }
 
 #[test]
+fn init_warns_if_it_restores_the_backup_of_a_rolled_back_disk() {
+    let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
+    let (target, old) = (&backups.path().display().to_string(), machine.dir.path().join("old"));
+    machine.init(&["--", "--backup-target", target, "--backup-interval=1s"]);
+    put_and_wait_for_backup(&machine.etcdctl(), "first", target);
+    machine.stop();
+    copy(&machine.file("data"), &old);
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    put_and_wait_for_backup(&machine.etcdctl(), "lost", target);
+    machine.stop();
+    copy(&old, &machine.file("data"));
+    machine.spawn(&["init"]).wait_for("saved a backup");
+    machine.stop();
+    fs::remove_dir_all(machine.file("data")).unwrap();
+    let line = machine.spawn(&["init", "--restore", target]).wait_for("is ahead");
+    assert!(line.starts_with("Warning: "), "{line}");
+}
+
+#[test]
 fn a_salvaged_snapshot_is_restored_and_its_backups_continue() {
     let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
     let target = &backups.path().display().to_string();
