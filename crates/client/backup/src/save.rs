@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use proto::autopilotpb::BackupFactsRequest;
 use recovery::TimelineRelation;
 use recovery::succession::{
-    BackupAttempt, BackupDecision, BackupRefusal, ClusterPlacement, Continuity,
+    BackupAttempt, BackupDecision, BackupIdentity, BackupRefusal, ClusterPlacement, Continuity,
 };
 
 use crate::catalog::Catalog;
@@ -86,8 +86,8 @@ pub struct SaveOutcome {
     pub backup: Manifest,
     /// Set if the backup has a hold. Explains why the backup might not continue the previous one.
     pub hold_reason: Option<&'static str>,
-    /// The error that prevented the removal of holds or of unused files. The backup is saved
-    /// nevertheless.
+    /// The error that prevented the removal of holds or of unused files, or the commit of a manual
+    /// backup's identity. The backup is saved nevertheless.
     pub cleanup_error: Option<Error>,
     /// A recipient whose private key is known to have leaked. If set, the backup omits the
     /// cluster's CA keys.
@@ -174,6 +174,7 @@ pub async fn save(
     } else if kind == BackupKind::NewHistory {
         renumber(store, source, options, &mut backup).await?;
     }
+    let identity_error = renew_identity(source, &mut backup).await.err();
     let commit_identity = options.scheduled.map(|scheduled| scheduled.commit_identity);
     let saved = commit(store, (backup, staged), started, hold, commit_identity).await?;
     let mut release_error = None;
@@ -186,7 +187,7 @@ pub async fn save(
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
     let (cleanup_error, leaked_recipient) = (
-        release_error.or(saved.cleanup_error).or(stale_files_error),
+        release_error.or(saved.cleanup_error).or(stale_files_error).or(identity_error),
         leaked_recipient(store, source),
     );
     Ok(SaveOutcome { cleanup_error, leaked_recipient, ..saved })
@@ -258,13 +259,15 @@ impl BackupPlanner<'_> {
     }
 
     /// Returns whether the previous backup is certain to come from another cluster on this
-    /// timeline. The backup's identity decides that. Without one, its data does.
+    /// timeline. The backup's identity decides that. Without one of its own, its data does.
     async fn follows_copy(&self, attempt: BackupAttempt) -> Result<bool, Error> {
         let Self { source, previous, .. } = *self;
         if source.provenance.shares_address(previous.provenance()) {
             return Ok(false);
         }
-        if previous.provenance().identity.is_some() {
+        let has_own_identity =
+            matches!(previous.provenance().identity, Some(BackupIdentity::Committed(_)));
+        if attempt.is_foreign || has_own_identity {
             return Ok(attempt.is_foreign);
         }
         Ok(attempt.relation == TimelineRelation::Same
@@ -357,6 +360,22 @@ impl BackupPlanner<'_> {
             BackupKind::Changes
         }
     }
+}
+
+/// Replaces the identity that a manual backup has inherited with one of its own. Otherwise a disk
+/// that is rolled back to before this backup would still recognize it.
+///
+/// A backup that has inherited none gets none. The ledger is bounded, so frequent manual backups to
+/// another store could push out the identity of the last scheduled one.
+async fn renew_identity(source: &SourceMember, backup: &mut Manifest) -> Result<(), Error> {
+    let ManifestExtension { manual, provenance, .. } = &mut backup.extension;
+    if let (Some(_), Some(inherited)) = (manual, &mut provenance.identity) {
+        let committed = source.commit_identity().await.map_err(|error| {
+            Error::new(format!("the backup is saved, but the cluster has not recorded it: {error}"))
+        })?;
+        *inherited = committed.map_or(*inherited, BackupIdentity::Committed);
+    }
+    Ok(())
 }
 
 /// Gives the first backup of a new history the next free number, just before it is committed.

@@ -175,6 +175,13 @@ impl SourceMember {
         Ok(fetch_backup_metadata(&self.client, BackupFactsRequest::default()).await?.1)
     }
 
+    /// Has the cluster commit an identity for this backup. Returns `None` if it cannot.
+    pub(crate) async fn commit_identity(&self) -> Result<Option<u64>, Error> {
+        let request = proto::message!(BackupFactsRequest { commits_identity: true });
+        let (metadata, _) = fetch_backup_metadata(&self.client, request).await?;
+        Ok(Some(metadata.identity).filter(|identity| *identity != 0))
+    }
+
     /// Checks whether the member's data continues `backup`, that is, whether it had the backup's
     /// state at the backup's revision.
     pub(crate) async fn check_continuity(

@@ -23,7 +23,7 @@ const CORRUPTIONS_MAX: usize = 16;
 /// The replicated record of a cluster's backups. Snapshot files do not contain it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupLedger {
-    /// The identities of the latest scheduled backups, oldest first.
+    /// The identities of the latest backups, oldest first.
     #[prost(fixed64, repeated, tag = "1")]
     pub identities: Vec<u64>,
     /// The last corruption of each member, oldest first.

@@ -6,9 +6,10 @@
 //! full backup that protects all earlier ones from [deletion](crate::retention::expired_backups).
 //! An unnecessary hold only costs space.
 //!
-//! A *writer* is a cluster that saves backups to the target. For each scheduled backup, the writer
-//! commits a random ID, the backup's *identity*, to its replicated [`BackupLedger`]. Identities
-//! distinguish a cluster from its clones, which have the same timeline.
+//! A *writer* is a cluster that saves backups to the target. For each scheduled backup, and each
+//! manual one after it, the writer commits a random ID, the backup's *identity*, to its replicated
+//! [`BackupLedger`]. Identities distinguish a cluster from its clones, which have the same
+//! timeline.
 //!
 //! | cluster's timeline | data continues the backup | data is not comparable | data differs |
 //! |---|---|---|---|
@@ -52,9 +53,9 @@ pub struct Provenance {
 
 /// The identity that a backup records.
 ///
-/// A manual backup has no identity of its own. It copies the identity from the previous backup, and
-/// records whether its own writer's ledger contains that identity. So a change of writer can still
-/// be detected, both before and after a manual backup.
+/// If the writer commits no identity, the backup copies the one from the previous backup, and
+/// records whether the writer's ledger contains it. So a change of writer can still be detected,
+/// both before and after such a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupIdentity {

@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
+use crate::backup_identity::commit_identity;
 use crate::peer_http::to_json;
 use crate::pilot::{
     BackupSecrets, Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after,
@@ -241,6 +242,8 @@ impl Autopilot for Pilot {
         };
         let clock_ahead_seconds =
             if request.compares_clocks { member_reports::clock_ahead_s(self).await } else { 0 };
+        let identity =
+            if request.commits_identity { commit_identity(self.clone()).await } else { None };
         let state = self.handle.published();
         let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let timeline = state.saved_timeline().map(ToString::to_string);
@@ -261,6 +264,7 @@ impl Autopilot for Pilot {
             authorities: cas,
             leaked_recipients: leaked_recipients,
             clock_ahead_seconds: clock_ahead_seconds,
+            identity: identity.unwrap_or_default(),
         }))
     }
 }

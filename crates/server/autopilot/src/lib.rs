@@ -51,6 +51,7 @@
 //! Start with [`Pilot`], the autopilot's handle to a running member. The tests are in
 //! `integration/tests/blackbox/autopilot`, because they need running members.
 
+mod backup_identity;
 #[cfg(feature = "backups")]
 pub mod backups;
 mod calls;

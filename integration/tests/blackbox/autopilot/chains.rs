@@ -43,7 +43,7 @@ fn write_and_compact(etcdctl: &Etcdctl) {
 
 /// Makes two writes and calls `save`. Then rolls the member's data directory back to before those
 /// writes.
-fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
+pub(super) fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
     let old = member.data_dir.with_extension("old");
     member.kill();
     copy(&member.data_dir, &old);

@@ -9,6 +9,7 @@ use std::process::Command;
 use integration::{Cluster, Etcdctl, Member, Server, WAIT_MAX, eventually, succeed};
 use tempfile::TempDir;
 
+use super::chains::roll_back_disk;
 use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
 use crate::debug::metric;
 use crate::disk_full::Disk;
@@ -159,10 +160,27 @@ fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
     original.members[0].add_flag("--backup-interval=1h".into());
     original.members[0].start();
     harness::until("the original has saved", || !target.held_numbers(&etcdctl).is_empty());
-    assert_eq!(eventually(WAIT_MAX, "a restore", || target.restore_keys(&etcdctl, &[])), "first");
-
-    clone_etcdctl.run(&["backup", "save", &target.path]);
+    let next = (target.held_numbers(&etcdctl).pop().unwrap() + 1).to_string();
+    let restore = || target.restore_keys(&etcdctl, &["--number", &next]);
+    assert_eq!(eventually(WAIT_MAX, "a restore", restore), "first");
     assert!(target.restore_keys(&etcdctl, &[]).unwrap_err().contains("two clusters have saved"));
+}
+
+/// After the compaction, only the identity shows that the data does not continue the backup.
+#[test]
+fn a_rolled_back_disk_keeps_the_manual_backup_with_its_lost_writes() {
+    let [target, _] = BackupTarget::plain_and_encrypted();
+    let (mut cluster, etcdctl) = target.start(1);
+    let member = &mut cluster.members[0];
+    member.remove_flags("--backup-");
+    member.remove_flags(&target.path);
+    let save = || drop(etcdctl.run(&["backup", "save", &target.path]));
+    roll_back_disk(member, &etcdctl, save);
+    (0..5).for_each(|_| drop(etcdctl.run(&["put", "later", ""])));
+    etcdctl.run(&["compact", "3"]);
+    save();
+    let held = target.held_numbers(&etcdctl).pop().expect("there is a hold").to_string();
+    assert_eq!(target.restore_keys(&etcdctl, &["--number", &held]).unwrap(), "filler first");
 }
 
 /// Without scheduled backups, the cluster has no identities that tell it from a copy.
@@ -205,6 +223,11 @@ fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
         let restored = etcdctl.output(&["backup", "restore", &target.path, &saved], "");
         assert!(String::from_utf8_lossy(&restored.stderr).contains(message), "{restored:?}");
         assert_eq!(restored.status.success(), !has_moved);
+        // A hold remains if an operator removes its damaged backup.
+        File::create(Path::new(&target.path).join("backup-0000000009.hold")).unwrap();
+        let get = ["get", "second", "--snapshot", &target.path];
+        let read = Command::new(&etcdctl.path).args(get).output().unwrap();
+        assert!(String::from_utf8_lossy(&read.stderr).contains(message), "{read:?}");
     }
 }
 
@@ -262,7 +285,7 @@ fn a_forced_survivor_warns_that_the_backups_are_ahead() {
         cluster.members.iter_mut().for_each(Member::kill);
         force_new_cluster(&mut cluster.members[2]);
 
-        let ahead = "is ahead, with writes that the newest lacks: 5";
+        let ahead = "is ahead, with writes that the newest lacks: at least 5";
         let report = Report::wait_for(&last, &[], &["backup-retention"]);
         report.check_mentions("backup-retention", ahead);
         let number = target.held_numbers(&last).pop().unwrap().to_string();

@@ -34,10 +34,11 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::ownership::{commit_identity, is_backup_writer, newest_own_backup};
+use super::ownership::{is_backup_writer, newest_own_backup};
 use super::target::{as_argument, is_directory, newest, open, overview, run_on_thread};
 use super::target_state::TargetState;
 use super::{mounts, problems, scratch};
+use crate::backup_identity::commit_identity;
 use crate::pilot::Pilot;
 
 /// The longest time between full backups, as with `etcdctl backup save`. Retention deletes only

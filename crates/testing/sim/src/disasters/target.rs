@@ -36,11 +36,13 @@ impl DisasterRun<'_> {
         if next.is_full {
             next.clock = next.clock.in_new_chain();
         }
-        next.provenance.identity = if next.is_scheduled {
+        let inherited = newest.provenance.identity.filter(|_| newest.history == next.history);
+        // A manual backup is saved even if its identity cannot be committed.
+        let commits = next.is_scheduled || inherited.is_some() && self.random.permille(700);
+        next.provenance.identity = if commits {
             Some(BackupIdentity::Committed(self.commit_identity(group)))
         } else {
-            let identity = newest.provenance.identity.filter(|_| newest.history == next.history);
-            identity.map(|identity| identity.carried_forward(&self.disk(at).ledger))
+            inherited.map(|identity| identity.carried_forward(&self.disk(at).ledger))
         };
         // The member can crash after committing the backup's identity, and before writing the
         // manifest.
