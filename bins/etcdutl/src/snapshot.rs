@@ -131,7 +131,7 @@ pub(crate) fn salvage(args: &ParsedArgs) -> Result<(), CliFailure> {
         format!("Revision: {revision} (index {index}; {replayed} entries came from the raft log)"),
     ];
     lines.extend(engine_damage.iter().chain(&log_damage).map(|damage| format!("Damage: {damage}")));
-    lines.push(match (committed.saturating_sub(index), log_damage) {
+    lines.push(match (committed.saturating_sub(index), engine_damage.or(log_damage)) {
         (0, None) => "Missing: nothing that this member is known to have received".to_owned(),
         (0, Some(_)) => format!("May be missing: any writes after revision {revision}"),
         (lost, _) => {

@@ -80,7 +80,7 @@ fn a_complete_log_replaces_a_missing_or_damaged_engine() {
     let missing = salvage_after(|member| fs::remove_dir_all(engine(member)).expect("it exists"));
     let damaged = salvage_after(|member| flip_bit(&engine(member), "key-0"));
     for (report, keys) in [missing, damaged] {
-        assert!(keys == 20 && report.contains("Missing: nothing"), "{keys} keys: {report}");
+        assert!(keys == 20 && report.contains("May be missing"), "{keys} keys: {report}");
     }
 }
 
@@ -98,7 +98,7 @@ fn a_complete_log_replaces_an_engine_with_a_damaged_value() {
     let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
     let report =
         succeed(salvage.args(["snapshot", "salvage", "--data-dir"]).args([data_dir, &file]));
-    assert!(report.contains("damaged") && report.contains("Missing: nothing"), "{report}");
+    assert!(report.contains("Revision: 6 ") && report.contains("May be missing"), "{report}");
 }
 
 #[test]
