@@ -131,7 +131,16 @@ impl StoreOverview {
         for hold in catalog.holds.iter().rev().take(HOLDS_MAX) {
             if tips.last().is_some_and(|later| later.number >= *hold) {
                 match catalog.last_intact_before(*hold).await {
-                    Ok(tip) => tips.extend(tip),
+                    Ok(tip) => {
+                        let last = catalog.numbers.range(..*hold).next_back();
+                        if let Some(last) =
+                            last.filter(|_| last != tip.as_ref().map(|it| &it.number))
+                        {
+                            let reason = format!("the manifest of backup {last} is damaged");
+                            read_error = Some(format!("an earlier writer is unknown: {reason}"));
+                        }
+                        tips.extend(tip);
+                    }
                     // An unreadable old manifest must not block new backups.
                     Err(error) => {
                         read_error = Some(format!("an earlier writer is unknown: {error}"))

@@ -356,11 +356,13 @@ fn modification_time(path: &Path) -> std::io::Result<SystemTime> {
     path.metadata()?.modified()
 }
 
-/// Returns whether an unfinished file is very old, or is not locked by any process.
+/// Returns whether an unfinished file is very old, or is not locked by any process. An empty file
+/// may be about to be locked.
 fn is_abandoned(unfinished: &Path, now: SystemTime) -> bool {
     let age = modification_time(unfinished).ok().and_then(|time| now.duration_since(time).ok());
     age > Some(ABANDONED_AFTER)
-        || File::options().write(true).open(unfinished).is_ok_and(|file| file.try_lock().is_ok())
+        || unfinished.metadata().is_ok_and(|metadata| metadata.len() > 0)
+            && File::options().write(true).open(unfinished).is_ok_and(|it| it.try_lock().is_ok())
 }
 
 /// Creates an unfinished file with a unique name, so that no other process can hold its lock. When
