@@ -118,6 +118,27 @@ fn a_streamed_range_waits_for_a_partition_to_end() {
 }
 
 #[test]
+fn a_backup_through_a_proxy_never_has_the_state_of_a_partitioned_member() {
+    let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
+    let direct = cluster.own_etcdctl().to(&cluster.endpoints()[1..2]).with_long_timeout();
+    let targets = ["a", "b", "c"].map(|name| cluster.path().join(name).display().to_string());
+    targets.iter().for_each(|target| drop(direct.run(&["backup", "save", target])));
+    fs::write(&cut, "").expect("the folder is writable");
+    wait_for_health(&cluster.members[0], NOT_SERVING);
+    let revision = direct.json(&["put", "later", ""])["header"]["revision"].clone();
+    // A proxy uses the members in turn, so their order decides which requests that member gets.
+    let mut endpoints = cluster.endpoints();
+    for target in &targets {
+        endpoints.rotate_left(1);
+        let proxy = Relay::proxy(Server::under_test(), &endpoints, &[]);
+        let proxied = cluster.own_etcdctl().to(std::slice::from_ref(&proxy.url));
+        let saved = eventually(WAIT_MAX, "a save", || proxied.try_run(&["backup", "save", target]));
+        assert!(saved.contains(&format!(" to {revision},")), "{saved}");
+        assert!(!direct.run(&["backup", "list", target]).contains("held"));
+    }
+}
+
+#[test]
 fn a_drained_member_rejects_no_request() {
     let mut cluster = Cluster::start(3);
     put(&cluster.members[0], "before");

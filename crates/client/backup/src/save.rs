@@ -39,6 +39,10 @@ use crate::store::BackupStore;
 /// % of etcd's default quota.
 const CHANGES_LIMIT_MIN_BYTES: u64 = 64 << 20;
 
+/// How often data is downloaded until it has all acknowledged writes. It can lack some, because a
+/// proxy can send each request to another member.
+const DOWNLOADS_MAX: usize = 3;
+
 /// How many backup numbers to skip after a competing writer has won the last attempt, so that it
 /// cannot reach this backup's number during the upload. At the shortest backup interval, it needs
 /// about 15 minutes to use them up.
@@ -134,6 +138,7 @@ pub async fn save(
         wants_authorities: store.is_encrypted(),
         compares_clocks: true,
         checks_recipients: true,
+        is_linearizable: true,
     });
     let source = &SourceMember::choose(cluster, request).await?;
     let previous = match options.scheduled {
@@ -149,18 +154,11 @@ pub async fn save(
         }
         None => BackupPlan::new(source, options, BackupKind::First),
     };
-    let changes = match previous.as_ref().filter(|_| kind == BackupKind::Changes) {
-        Some(previous) => source.download_changes(data, previous).await?,
-        None => None,
-    };
-    if changes.is_none() && kind == BackupKind::Changes {
-        data.clear()?;
+    let base = previous.as_ref().filter(|_| kind == BackupKind::Changes);
+    let (contents, is_snapshot) = download(source, data, base, progress).await?;
+    if is_snapshot && kind == BackupKind::Changes {
         kind = BackupKind::Compacted;
     }
-    let contents = match changes {
-        Some(contents) => contents,
-        None => source.download_snapshot(data, progress).await?,
-    };
     source.add_time_map(&contents, &mut extension).await?;
     let backup = new_manifest(catalog.next_number(), kind, source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
@@ -174,7 +172,7 @@ pub async fn save(
     } else if kind == BackupKind::NewHistory {
         renumber(store, source, options, &mut backup).await?;
     }
-    let identity_error = renew_identity(source, &mut backup).await.err();
+    let identity_error = commit_manual_identity(source, &mut backup).await.err();
     let commit_identity = options.scheduled.map(|scheduled| scheduled.commit_identity);
     let saved = commit(store, (backup, staged), started, hold, commit_identity).await?;
     let mut release_error = None;
@@ -243,7 +241,8 @@ impl BackupPlanner<'_> {
             }
             BackupDecision::Refuse(cause) => return Err(self.refusal_error(attempt, cause).await),
         }
-        let identity = previous.provenance().identity.filter(|_| !attempt.relation.differs());
+        let is_same_timeline = attempt.relation == TimelineRelation::Same;
+        let identity = previous.provenance().identity.filter(|_| is_same_timeline);
         plan.extension.provenance.identity = identity.map(|it| it.carried_forward(&source.ledger));
         if let Some(manual) = &mut plan.extension.manual
             && plan.kind != BackupKind::NewHistory
@@ -265,9 +264,7 @@ impl BackupPlanner<'_> {
         if source.provenance.shares_address(previous.provenance()) {
             return Ok(false);
         }
-        let has_own_identity =
-            matches!(previous.provenance().identity, Some(BackupIdentity::Committed(_)));
-        if attempt.is_foreign || has_own_identity {
+        if attempt.is_foreign || previous.provenance().has_own_identity() {
             return Ok(attempt.is_foreign);
         }
         Ok(attempt.relation == TimelineRelation::Same
@@ -280,7 +277,7 @@ impl BackupPlanner<'_> {
         let Self { store, catalog, source, previous, .. } = *self;
         let mut attempt = BackupAttempt {
             relation: source.provenance.timeline.compare(previous.timeline()),
-            is_foreign: previous.provenance().is_foreign_to(&source.ledger),
+            is_foreign: previous.provenance().is_foreign_to(&source.provenance, &source.ledger),
             placement: ClusterPlacement::Elsewhere,
             data: Continuity::Differs,
         };
@@ -362,20 +359,49 @@ impl BackupPlanner<'_> {
     }
 }
 
-/// Replaces the identity that a manual backup has inherited with one of its own. Otherwise a disk
-/// that is rolled back to before this backup would still recognize it.
-///
-/// A backup that has inherited none gets none. The ledger is bounded, so frequent manual backups to
-/// another store could push out the identity of the last scheduled one.
-async fn renew_identity(source: &SourceMember, backup: &mut Manifest) -> Result<(), Error> {
+/// Commits the identity of a manual backup. A scheduled one gets its identity in [`commit`].
+async fn commit_manual_identity(source: &SourceMember, backup: &mut Manifest) -> Result<(), Error> {
     let ManifestExtension { manual, provenance, .. } = &mut backup.extension;
-    if let (Some(_), Some(inherited)) = (manual, &mut provenance.identity) {
+    if manual.is_some() {
         let committed = source.commit_identity().await.map_err(|error| {
             Error::new(format!("the backup is saved, but the cluster has not recorded it: {error}"))
         })?;
-        *inherited = committed.map_or(*inherited, BackupIdentity::Committed);
+        provenance.identity = committed.map(BackupIdentity::Committed).or(provenance.identity);
     }
     Ok(())
+}
+
+/// Downloads the changes since `base`, or a snapshot if there is no base or the changes are
+/// compacted. Also returns whether the result is a snapshot.
+async fn download(
+    source: &SourceMember,
+    data: &PendingFile,
+    base: Option<&Manifest>,
+    mut progress: impl FnMut(&Download),
+) -> Result<(DataFileInfo, bool), Error> {
+    for _ in 0..DOWNLOADS_MAX {
+        let changes = match base {
+            Some(base) => source.download_changes(data, base).await?,
+            None => None,
+        };
+        let is_snapshot = changes.is_none();
+        let contents = match changes {
+            Some(contents) => contents,
+            None => {
+                data.clear()?;
+                source.download_snapshot(data, &mut progress).await?
+            }
+        };
+        if contents.revision >= source.revision {
+            return Ok((contents, is_snapshot));
+        }
+        data.clear()?;
+    }
+    Err(Error::new(format!(
+        "the endpoint keeps returning data from before the cluster's revision {}; if it is a \
+         proxy, use a member's endpoint",
+        source.revision
+    )))
 }
 
 /// Gives the first backup of a new history the next free number, just before it is committed.
@@ -402,7 +428,7 @@ async fn renumber(
         || newest.timeline().compare(backup.timeline()).differs()
         || source.provenance.may_be_copy_of(newest.provenance())
         || options.scheduled.is_some() && newest.extension.manual.is_some()
-        || newest.provenance().is_foreign_to(&source.current_ledger().await?)
+        || newest.provenance().is_foreign_to(&source.provenance, &source.current_ledger().await?)
     {
         let number = catalog.next_number() + if should_skip_ahead { NUMBERS_SKIPPED } else { 0 };
         (backup.number, backup.chain.first) = (number, number);

@@ -43,7 +43,7 @@ const RETRY_PERIOD: Duration = Duration::from_secs(5);
 pub(crate) struct SourceMember {
     client: Client,
     /// The cluster's revision when the backup started.
-    revision: i64,
+    pub(crate) revision: i64,
     /// Whether the endpoint is a proxy that limits reads and watches to a namespace. Snapshots
     /// still contain all keys.
     has_namespace: bool,
@@ -170,12 +170,11 @@ impl SourceMember {
     /// Returns the cluster's current ledger of backup IDs, including those committed since this
     /// backup started.
     pub(crate) async fn current_ledger(&self) -> Result<BackupLedger, Error> {
-        // The linearizable read makes the member catch up first.
-        self.client.get(Get::new("backup").count_only()).await?;
-        Ok(fetch_backup_metadata(&self.client, BackupFactsRequest::default()).await?.1)
+        let request = proto::message!(BackupFactsRequest { is_linearizable: true });
+        Ok(fetch_backup_metadata(&self.client, request).await?.1)
     }
 
-    /// Has the cluster commit an identity for this backup. Returns `None` if it cannot.
+    /// Has the cluster commit an identity for this backup. Returns `None` if it has no ledger.
     pub(crate) async fn commit_identity(&self) -> Result<Option<u64>, Error> {
         let request = proto::message!(BackupFactsRequest { commits_identity: true });
         let (metadata, _) = fetch_backup_metadata(&self.client, request).await?;
@@ -198,8 +197,12 @@ impl SourceMember {
         backup: &Manifest,
         input: HashInput,
     ) -> Result<Continuity, Error> {
+        // An identity is better evidence than the Raft index, which a proxy may have read from a
+        // lagging member.
+        let has_identities =
+            backup.provenance().has_own_identity() && !self.ledger.identities.is_empty();
         if self.state.cluster_id != backup.origin.cluster_id
-            || self.state.raft_index < backup.origin.raft_index
+            || !has_identities && self.state.raft_index < backup.origin.raft_index
             || self.revision < backup.revision
             || self.state.v2_index < backup.origin.v2_index
         {

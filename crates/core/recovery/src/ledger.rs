@@ -1,10 +1,12 @@
 //! The replicated record of a cluster's own backups. It lets the cluster detect that another
 //! cluster writes to the same backup target (a directory or a bucket).
 //!
-//! Before a member writes the manifest of a scheduled backup, it commits a random ID for that
-//! backup, called its *identity*. A clone of the cluster, or a cluster whose disks were rolled
-//! back, lacks the identities that were committed later. So it can detect that another writer saved
-//! those backups, without relying on clocks or addresses.
+//! Before the manifest of a backup is written, the cluster commits an ID for that backup, called
+//! its *identity*. A clone of the cluster, or a cluster whose disks were rolled back, lacks the
+//! identities that were committed later. So it can detect that another writer saved those backups,
+//! without relying on clocks or addresses.
+//!
+//! An identity consists of a 32-bit sequence number, followed by 32 random bits.
 
 use alloc::vec::Vec;
 
@@ -43,6 +45,19 @@ pub struct Corruption {
 }
 
 impl BackupLedger {
+    /// Returns an identity for the next backup. It is never 0.
+    #[must_use]
+    pub fn next_identity(&self, random: u32) -> u64 {
+        let sequence = self.identities.last().map_or(0, |last| last >> 32) + 1;
+        sequence.min(u32::MAX.into()) << 32 | u64::from(random)
+    }
+
+    /// Returns whether `identity` is so old that the ledger may have dropped it.
+    #[must_use]
+    pub fn may_have_dropped(&self, identity: u64) -> bool {
+        self.identities.len() == IDENTITIES_MAX && identity >> 32 <= self.identities[0] >> 32
+    }
+
     /// Records the identity of a backup.
     pub fn add_identity(&mut self, identity: u64) {
         push_bounded(&mut self.identities, identity, IDENTITIES_MAX);

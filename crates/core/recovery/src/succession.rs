@@ -6,10 +6,9 @@
 //! full backup that protects all earlier ones from [deletion](crate::retention::expired_backups).
 //! An unnecessary hold only costs space.
 //!
-//! A *writer* is a cluster that saves backups to the target. For each scheduled backup, and each
-//! manual one after it, the writer commits a random ID, the backup's *identity*, to its replicated
-//! [`BackupLedger`]. Identities distinguish a cluster from its clones, which have the same
-//! timeline.
+//! A *writer* is a cluster that saves backups to the target. For each backup, the writer commits an
+//! ID, the backup's *identity*, to its replicated [`BackupLedger`]. Identities distinguish a
+//! cluster from its clones, which have the same timeline.
 //!
 //! | cluster's timeline | data continues the backup | data is not comparable | data differs |
 //! |---|---|---|---|
@@ -148,11 +147,15 @@ impl BackupIdentity {
     /// belongs to the cluster that saves the later backup.
     #[must_use]
     pub fn carried_forward(self, ledger: &BackupLedger) -> Self {
-        let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
-        match ledger.identities.contains(&identity) {
-            true => Self::Shared(identity),
-            false => Self::Missing(identity),
+        match ledger.identities.contains(&self.value()) {
+            true => Self::Shared(self.value()),
+            false => Self::Missing(self.value()),
         }
+    }
+
+    fn value(self) -> u64 {
+        let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
+        identity
     }
 }
 
@@ -211,6 +214,11 @@ impl Provenance {
             Continuity::Unknown if is_same_run || injected_bug!(UnknownContinuesChain) => {
                 Continuity::Continues
             }
+            // The commit of the backup's identity has failed, so a rolled-back disk would look the
+            // same.
+            Continuity::Unknown if backup.identity.is_some() && !backup.has_own_identity() => {
+                Continuity::Differs
+            }
             hashes => hashes,
         }
     }
@@ -253,16 +261,23 @@ impl Provenance {
             && self.corruptions.iter().any(is_later_corruption)
     }
 
-    /// Returns whether this backup was saved by a different cluster than the one that owns
-    /// `ledger`. That is the case if the backup's identity is in the writer's ledger but not in
-    /// `ledger`, or the other way around. A backup without an identity is never foreign, so only
-    /// its timeline is compared.
+    /// Returns whether this backup was saved by another writer than `cluster`, which owns `ledger`.
+    /// That is the case if the backup's identity is in the writer's ledger but not in `ledger`, or
+    /// the other way around. If the identity is too old for the ledger, the addresses decide. A
+    /// backup without an identity is never foreign, so only its timeline is compared.
     #[must_use]
-    pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
+    pub fn is_foreign_to(&self, cluster: &Self, ledger: &BackupLedger) -> bool {
         let is_missing = |identity| matches!(identity, BackupIdentity::Missing(_));
-        self.identity.is_some_and(|recorded| {
-            is_missing(recorded) != is_missing(recorded.carried_forward(ledger))
+        self.identity.is_some_and(|recorded| match ledger.may_have_dropped(recorded.value()) {
+            true => !self.shares_address(cluster),
+            false => is_missing(recorded) != is_missing(recorded.carried_forward(ledger)),
         })
+    }
+
+    /// Returns whether the writer has committed an identity for this backup.
+    #[must_use]
+    pub fn has_own_identity(&self) -> bool {
+        matches!(self.identity, Some(BackupIdentity::Committed(_)))
     }
 
     /// Returns whether this cluster may be a clone of the one that saved `backup`: the backup has
@@ -270,8 +285,7 @@ impl Provenance {
     /// then distinguish a cluster that has moved from a clone.
     #[must_use]
     pub fn may_be_copy_of(&self, backup: &Self) -> bool {
-        !matches!(backup.identity, Some(BackupIdentity::Committed(_)))
-            && !self.shares_address(backup)
+        !backup.has_own_identity() && !self.shares_address(backup)
     }
 
     /// Returns whether the two clusters have a peer URL in common.
@@ -373,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manual_backup_identifies_its_writer() {
+    fn an_inherited_identity_identifies_the_writer() {
         let (production, copy) =
             (BackupLedger { identities: vec![7], ..<_>::default() }, <_>::default());
         let scheduled = BackupIdentity::Committed(7);
@@ -384,7 +398,38 @@ mod tests {
             (Some(scheduled.carried_forward(&copy)), [true, false]),
         ] {
             let backup = Provenance { identity, ..Provenance::default() };
-            assert_eq!([&production, &copy].map(|ledger| backup.is_foreign_to(ledger)), expected);
+            let is_foreign = |ledger| backup.is_foreign_to(&backup, ledger);
+            assert_eq!([&production, &copy].map(is_foreign), expected);
+        }
+    }
+
+    #[test]
+    fn a_full_ledger_accepts_only_older_identities_from_the_same_address() {
+        let (here, mut ledger) = (provenance("here", "a"), BackupLedger::default());
+        let dropped = ledger.next_identity(7);
+        (0..2_000).for_each(|_| ledger.add_identity(ledger.next_identity(7)));
+        for (url, identity, expected) in [
+            ("here", dropped, false),
+            ("there", dropped, true),
+            ("here", ledger.identities[1] + 1, true),
+            ("here", ledger.next_identity(7), true),
+        ] {
+            let identity = Some(BackupIdentity::Committed(identity));
+            let backup = Provenance { identity, ..provenance(url, "a") };
+            assert_eq!(backup.is_foreign_to(&here, &ledger), expected, "{backup:?}");
+        }
+    }
+
+    #[test]
+    fn a_backup_whose_commit_has_failed_must_be_comparable() {
+        let cluster = provenance("here", "a");
+        for (identity, expected) in [
+            (None, Continuity::Unknown),
+            (Some(BackupIdentity::Committed(7)), Continuity::Unknown),
+            (Some(BackupIdentity::Shared(7)), Continuity::Differs),
+        ] {
+            let backup = Provenance { identity, ..cluster.clone() };
+            assert_eq!(cluster.continuity(&backup, 1, Continuity::Unknown), expected);
         }
     }
 

@@ -242,8 +242,10 @@ impl Autopilot for Pilot {
         };
         let clock_ahead_seconds =
             if request.compares_clocks { member_reports::clock_ahead_s(self).await } else { 0 };
-        let identity =
-            if request.commits_identity { commit_identity(self.clone()).await } else { None };
+        if request.is_linearizable && !self.has_quorum().await {
+            return Err(Status::unavailable("the member cannot reach a quorum"));
+        }
+        let identity = if request.commits_identity { commit_identity(self).await? } else { None };
         let state = self.handle.published();
         let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let timeline = state.saved_timeline().map(ToString::to_string);

@@ -34,11 +34,10 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::ownership::{is_backup_writer, newest_own_backup};
+use super::ownership::{is_backup_writer, newest_own_backup, try_commit_identity};
 use super::target::{as_argument, is_directory, newest, open, overview, run_on_thread};
 use super::target_state::TargetState;
 use super::{mounts, problems, scratch};
-use crate::backup_identity::commit_identity;
 use crate::pilot::Pilot;
 
 /// The longest time between full backups, as with `etcdctl backup save`. Retention deletes only
@@ -302,7 +301,7 @@ impl BackupScheduler {
         waited: (u64, Duration),
         is_damaged: bool,
     ) -> Result<Manifest, BackupTaskError> {
-        let commit_identity = &|| commit_identity(self.pilot.clone()).boxed();
+        let commit_identity = &|| try_commit_identity(self.pilot.clone()).boxed();
         let was_overtaken = self.target_state.lock().was_overtaken;
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),

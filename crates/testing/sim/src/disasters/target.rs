@@ -38,7 +38,7 @@ impl DisasterRun<'_> {
         }
         let inherited = newest.provenance.identity.filter(|_| newest.history == next.history);
         // A manual backup is saved even if its identity cannot be committed.
-        let commits = next.is_scheduled || inherited.is_some() && self.random.permille(700);
+        let commits = next.is_scheduled || self.random.permille(800);
         next.provenance.identity = if commits {
             Some(BackupIdentity::Committed(self.commit_identity(group)))
         } else {
@@ -109,7 +109,7 @@ impl DisasterRun<'_> {
         let writers = Vec::from_iter(self.backups.iter().map(|backup| &backup.provenance));
         let attempt = BackupAttempt {
             relation: cluster.timeline.compare(&saved.timeline),
-            is_foreign: saved.is_foreign_to(&self.disk(at).ledger),
+            is_foreign: saved.is_foreign_to(cluster, &self.disk(at).ledger),
             placement: cluster.placement(&writers, newest.number, &reserved),
             data: cluster.continuity(saved, newest.state.len() as u64, hashes),
         };
@@ -172,9 +172,10 @@ impl DisasterRun<'_> {
                 age >= RETENTION_STEPS,
                 "retention leaves only {age} of {RETENTION_STEPS} steps restorable"
             );
-            // A manual backup belongs to its timeline.
+            // A backup without an identity belongs to its timeline.
             let is_own = deleted.history == newest.history
-                && (!deleted.is_scheduled || newest.state.starts_with(&deleted.state));
+                && (!deleted.provenance.has_own_identity()
+                    || newest.state.starts_with(&deleted.state));
             ensure!(is_own || deleted.is_released, "retention deletes another writer's backup");
             self.tally.count("disaster: backup expired");
         }
