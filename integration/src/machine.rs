@@ -1,11 +1,12 @@
 //! Simulates a host that runs `etcdd init` or `etcdd join`, the commands that set up a member whose
 //! certificates and membership etcdd manages itself (autopilot).
 
+use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use harness::{Process, READY_LINE, WAIT_MAX, free_address, loopback_ip, output};
+use harness::{Process, READY_LINE, WAIT_MAX, free_address, loopback_ip, output, until};
 use tempfile::TempDir;
 
 use crate::etcdctl::Etcdctl;
@@ -87,8 +88,19 @@ impl Machine {
     /// arguments.
     pub fn spawn(&mut self, arguments: &[&str]) -> &mut Self {
         self.process = None;
+        until("the killed command's `etcdd verify` has exited", || !self.runs_verify());
         self.process = Some(Process::spawn(&mut self.command(arguments), None));
         self
+    }
+
+    /// Returns whether `etcdd verify` runs on this machine. It binds the member's ports, and
+    /// outlives a setup command that is killed.
+    fn runs_verify(&self) -> bool {
+        let arguments = format!("\0verify\0--dir\0{}", self.dir.path().display());
+        let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
+        // Other entries have no command line, and a process may exit before it is read.
+        let mut lines = processes.flat_map(|it| fs::read_to_string(it.path().join("cmdline")));
+        lines.any(|line| line.contains(&arguments))
     }
 
     /// Waits for a log line with this text, and returns it.
