@@ -102,10 +102,7 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     let output = etcdctl.run(&save);
-    assert!(
-        output.contains("may not continue") && output.contains("Deleted backups: 0"),
-        "{output}"
-    );
+    assert!(output.contains("another writer") && output.contains("Deleted backups: 0"), "{output}");
     write_and_compact(&etcdctl);
     assert!(etcdctl.run(&[&save[..], &["--full"]].concat()).contains("Deleted backups: 1"));
     assert!(etcdctl.run(&["backup", "list", &target]).starts_with("backup 1:"));

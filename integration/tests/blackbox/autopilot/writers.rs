@@ -435,7 +435,7 @@ fn a_lock_left_by_a_dead_machine_does_not_block_backups() {
     let (_cluster, _) = target.start(1);
     assert!(unfinished.iter().all(|path| path.exists()));
     locks[0].set_modified(std::time::UNIX_EPOCH).unwrap();
-    locks[1].unlock().unwrap();
+    locks[1].set_len(1).and_then(|()| locks[1].unlock()).unwrap();
     harness::until("they are removed", || !unfinished.iter().any(|path| path.exists()));
 }
 
