@@ -185,7 +185,7 @@ pub async fn save(
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
     let (cleanup_error, leaked_recipient) = (
-        release_error.or(saved.cleanup_error).or(stale_files_error).or(identity_error),
+        release_error.or(identity_error).or(saved.cleanup_error).or(stale_files_error),
         leaked_recipient(store, source),
     );
     Ok(SaveOutcome { cleanup_error, leaked_recipient, ..saved })

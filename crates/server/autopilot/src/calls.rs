@@ -242,8 +242,13 @@ impl Autopilot for Pilot {
         };
         let clock_ahead_seconds =
             if request.compares_clocks { member_reports::clock_ahead_s(self).await } else { 0 };
-        if request.is_linearizable && !self.has_quorum().await {
-            return Err(Status::unavailable("the member cannot reach a quorum"));
+        if request.is_linearizable {
+            // Fail at once without a leader, so that a retry can reach another member.
+            if self.handle.leading().leadership.leader.is_none() {
+                return Err(Status::unavailable("the member cannot reach a quorum"));
+            }
+            let caught_up = self.handle.linearize().await;
+            caught_up.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         let identity = if request.commits_identity { commit_identity(self).await? } else { None };
         let state = self.handle.published();
