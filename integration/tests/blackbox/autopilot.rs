@@ -10,6 +10,7 @@ mod disasters;
 mod files;
 pub(crate) mod identities;
 mod leaks;
+mod ledger;
 mod machines;
 mod members;
 mod released;

@@ -4,6 +4,7 @@
 mod files;
 mod history;
 mod s3;
+mod sources;
 
 use std::fs;
 use std::path::PathBuf;
@@ -34,7 +35,10 @@ impl BackupFixture {
     }
 
     fn with_server(server: &Server, members: usize) -> Self {
-        let cluster = Cluster::start_server(server, members, &[]);
+        Self::with_cluster(Cluster::start_server(server, members, &[]))
+    }
+
+    fn with_cluster(cluster: Cluster) -> Self {
         fs::create_dir(cluster.path().join("tmp")).expect("created");
         let (ctl, etcdutl) = (cluster.own_etcdctl(), Server::under_test().sibling("etcdutl"));
         Self { cluster, ctl, etcdutl, target: "backups".into(), env: Vec::new() }

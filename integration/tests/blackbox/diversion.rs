@@ -28,7 +28,7 @@ const NOT_SERVING: [u8; 2] = [8, 2];
 
 /// Starts three members. The first is a follower, and suffers `fault` while the returned file
 /// exists.
-fn cluster_with_fault(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
+pub(crate) fn cluster_with_fault(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let switch = cluster.path().join("fault");
     set_faults(&mut cluster, 0, &[&format!("{fault}={}", switch.display())]);

@@ -49,8 +49,15 @@ const ECOSYSTEM: &[&str] = &[
 ];
 
 /// Black-box tests that cut the power, exhaust resources or kill members at random.
-const CHAOS: &[&str] =
-    &["cgroups::", "chaos::", "disk_full::", "floods::", "power_cuts::", "slow_links::"];
+const CHAOS: &[&str] = &[
+    "cgroups::",
+    "chaos::",
+    "disk_full::",
+    "floods::",
+    "power_cuts::",
+    "slow_links::",
+    "stalls_etcd",
+];
 
 /// Black-box tests that run earlier releases, each of which takes minutes to build.
 const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_last_release"];

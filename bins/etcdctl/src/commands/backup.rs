@@ -116,6 +116,9 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
              data is exposed; use a new key in --encrypt-to"
         );
     }
+    if let Some(reason) = saved.identity_error {
+        eprintln!("Warning: the backup is saved, but the cluster has not recorded it: {reason}");
+    }
     if let Some(reason) = saved.cleanup_error {
         eprintln!("Warning: {reason}");
     }

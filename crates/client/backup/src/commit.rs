@@ -7,17 +7,15 @@
 //! sees the other's claim or manifest. On a server without conditional writes, a writer creates its
 //! manifest only after a listing shows no other writer's claim or manifest for that number.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use recovery::succession::BackupIdentity;
 use tokio::time::sleep;
 
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::manifest::{BackupKind, Manifest};
 use crate::names::{claim_name, hold_name, manifest_name};
-use crate::pending::PendingFile;
-use crate::save::{CommitIdentity, SaveOutcome};
+use crate::save::SaveOutcome;
 use crate::store::BackupStore;
 
 /// The age at which a claim is assumed to be left over from a killed process. The requests of a
@@ -45,29 +43,16 @@ pub(crate) struct RetentionHold {
     pub(crate) follows_copy: bool,
 }
 
-/// Stores a backup's data, then its hold if it has one, and finally its manifest.
-///
-/// `commit_identity` is set for a scheduled backup. It commits a random backup ID through Raft,
-/// with which the cluster later recognizes the backup as its own. A scheduled backup also adds the
-/// time since `started` to its backup clock, the accumulated monotonic time by which backups
-/// expire.
+/// Stores the hold of a backup, if it has one, and then its manifest. Its data must already be in
+/// the store. `elapsed` is added to the backup clock, the accumulated monotonic time by which
+/// backups expire.
 pub(crate) async fn commit(
     store: &BackupStore,
-    (mut backup, data): (Manifest, PendingFile),
-    started: Instant,
+    mut backup: Manifest,
+    elapsed: Duration,
     hold: Option<RetentionHold>,
-    commit_identity: Option<CommitIdentity<'_>>,
 ) -> Result<SaveOutcome, Error> {
-    store.put_data_file(&backup, data).await?;
-    let mut clock = backup.clock();
-    if let Some(commit_identity) = commit_identity {
-        let inherited_identity = backup.provenance().identity;
-        backup.extension.provenance.identity =
-            commit_identity().await.map(BackupIdentity::Committed).or(inherited_identity);
-        // Count the time spent on saving. For a large database it can be most of the backup
-        // interval, so without it the clock would barely advance, and no backup would expire.
-        clock = clock.advanced_by(started.elapsed());
-    }
+    let clock = backup.clock().advanced_by(elapsed);
     backup.extension.clock =
         if backup.kind == BackupKind::Changes { clock } else { clock.in_new_chain() };
     let publish = async {
@@ -88,6 +73,7 @@ pub(crate) async fn commit(
                 backup,
                 hold_reason: hold.map(|it| it.reason),
                 cleanup_error,
+                identity_error: None,
                 leaked_recipient: None,
             })
         }

@@ -26,6 +26,7 @@ pub(crate) const META_BUCKET: &[u8] = b"meta";
 /// starts.
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+const APPLIED_INDEX: &[u8] = b"consistent_index";
 /// The suffix that marks a revision key in [`KEY_BUCKET`] as a deletion.
 pub(crate) const TOMBSTONE: u8 = b't';
 
@@ -66,6 +67,12 @@ impl BoltInput {
             self.reader.get(META_BUCKET, key)?.map_or(Ok(-1), |value| self.parse_revision(&value))
         };
         Ok(read(SCHEDULED_COMPACTION)?.max(read(FINISHED_COMPACTION)?))
+    }
+
+    /// Returns the Raft index of the last entry whose effect is in a snapshot.
+    pub(crate) fn applied_index(&self) -> Result<Option<u64>, Error> {
+        let stored = self.reader.get(META_BUCKET, APPLIED_INDEX)?;
+        Ok(stored.and_then(|mut value| value.try_get_u64().ok()))
     }
 
     pub(crate) fn leases(&self) -> Result<LeaseMap, Error> {

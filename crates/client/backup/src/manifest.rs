@@ -144,8 +144,9 @@ pub enum BackupKind {
     AuthChanged,
     /// The server does not report whether users or roles have changed.
     AuthUnknown,
-    /// A compaction had removed the changes since the previous backup. Alternatively, it had
-    /// removed the data needed to compare the cluster's hash with that backup's.
+    /// The changes since the previous backup were compacted, or the member did not send them.
+    /// Alternatively, a compaction had removed the data needed to compare the cluster's hash with
+    /// that backup's.
     Compacted,
     /// The cluster's data does not continue the previous backup, for example because the cluster
     /// was restored or replaced.

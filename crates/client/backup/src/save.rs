@@ -12,7 +12,6 @@
 use std::time::{Duration, Instant};
 
 use client::{Client, Download};
-use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use proto::autopilotpb::BackupFactsRequest;
 use recovery::TimelineRelation;
@@ -23,6 +22,7 @@ use recovery::succession::{
 use crate::catalog::Catalog;
 use crate::commit::{RetentionHold, commit};
 use crate::database;
+use crate::download::{DataFileInfo, MissingChanges};
 use crate::error::Error;
 use crate::manifest::{
     BackupKind, ChainSummary, EncryptionInfo, Manifest, ManifestExtension, ManualSave,
@@ -31,17 +31,13 @@ use crate::names::{hold_name, new_data_name};
 use crate::overview::StoreOverview;
 use crate::pending::PendingFile;
 use crate::prune::release_holds;
-use crate::source::{DataFileInfo, HashInput, SourceMember};
+use crate::source::{HashInput, SourceMember};
 use crate::store::BackupStore;
 
 /// A new chain starts when the incremental backups are larger in total than their snapshot, because
 /// a restored database contains all their revisions. They may always grow to this size, which is 3
 /// % of etcd's default quota.
 const CHANGES_LIMIT_MIN_BYTES: u64 = 64 << 20;
-
-/// How often data is downloaded until it has all acknowledged writes. It can lack some, because a
-/// proxy can send each request to another member.
-const DOWNLOADS_MAX: usize = 3;
 
 /// How many backup numbers to skip after a competing writer has won the last attempt, so that it
 /// cannot reach this backup's number during the upload. At the shortest backup interval, it needs
@@ -50,24 +46,19 @@ const NUMBERS_SKIPPED: u64 = 1_000;
 
 /// The options of [`save`].
 #[derive(Clone, Copy)]
-pub struct SaveOptions<'a> {
+pub struct SaveOptions {
     /// A full backup is saved if the last full one is at least this old.
     pub full_every: Duration,
     /// Whether this cluster takes over the store. The backup is then never refused, and all holds
     /// are released.
     pub allow_new_cluster: bool,
     /// Set if a member saves the backup on its schedule.
-    pub scheduled: Option<ScheduledSave<'a>>,
+    pub scheduled: Option<ScheduledSave>,
 }
-
-/// A callback that commits a random ID for the backup through Raft, and returns it. The cluster
-/// later recognizes its own backups by these IDs. The callback returns `None` if the cluster cannot
-/// commit an ID.
-pub type CommitIdentity<'a> = &'a (dyn Fn() -> BoxFuture<'static, Option<u64>> + Sync);
 
 /// The extra inputs for a backup that a member saves on its schedule.
 #[derive(Clone, Copy)]
-pub struct ScheduledSave<'a> {
+pub struct ScheduledSave {
     /// The input for the backup clock, the accumulated monotonic time by which backups expire. The
     /// first value is the newest backup's `elapsed_ms`, and the second is the monotonic time since
     /// the member first saw that value. Manual backups keep the same `elapsed_ms`, so they do not
@@ -78,8 +69,6 @@ pub struct ScheduledSave<'a> {
     pub is_damaged: bool,
     /// Whether the last attempt [lost its number to a concurrent backup](Error::is_overtaken).
     pub was_overtaken: bool,
-    /// Called before the manifest is written.
-    pub commit_identity: CommitIdentity<'a>,
 }
 
 /// The result of [`save`].
@@ -90,9 +79,12 @@ pub struct SaveOutcome {
     pub backup: Manifest,
     /// Set if the backup has a hold. Explains why the backup might not continue the previous one.
     pub hold_reason: Option<&'static str>,
-    /// The error that prevented the removal of holds or of unused files, or the commit of a manual
-    /// backup's identity. The backup is saved nevertheless.
+    /// The error that prevented the removal of holds or of unused files. The backup is saved
+    /// nevertheless.
     pub cleanup_error: Option<Error>,
+    /// The error that prevented the commit of the backup's identity, by which the cluster would
+    /// recognize it later. The backup is saved nevertheless.
+    pub identity_error: Option<Error>,
     /// A recipient whose private key is known to have leaked. If set, the backup omits the
     /// cluster's CA keys.
     pub leaked_recipient: Option<String>,
@@ -110,7 +102,7 @@ struct BackupPlanner<'a> {
     store: &'a BackupStore,
     catalog: &'a Catalog<'a>,
     source: &'a SourceMember,
-    options: SaveOptions<'a>,
+    options: SaveOptions,
     previous: &'a Manifest,
 }
 
@@ -119,7 +111,7 @@ struct BackupPlanner<'a> {
 pub async fn save(
     cluster: &Client,
     store: &BackupStore,
-    options: SaveOptions<'_>,
+    options: SaveOptions,
     progress: impl FnMut(&Download),
 ) -> Result<SaveOutcome, Error> {
     // `staged` is the temporary file that is committed to the store. If there is a `draft`, the
@@ -155,14 +147,18 @@ pub async fn save(
         None => BackupPlan::new(source, options, BackupKind::First),
     };
     let base = previous.as_ref().filter(|_| kind == BackupKind::Changes);
-    let (contents, is_snapshot) = download(source, data, base, progress).await?;
-    if is_snapshot && kind == BackupKind::Changes {
+    let (contents, missing_changes) = source.download(data, base, progress).await?;
+    if missing_changes.is_some() {
         kind = BackupKind::Compacted;
+    }
+    if missing_changes == Some(MissingChanges::Stalled) {
+        "the member stopped sending changes".clone_into(&mut extension.reason);
     }
     source.add_time_map(&contents, &mut extension).await?;
     let backup = new_manifest(catalog.next_number(), kind, source, contents, data)?;
     let mut backup = Manifest { extension, ..backup };
     finish_data(store, source, &mut backup, (draft, &staged)).await?;
+    let previous_identity = previous.as_ref().and_then(|previous| previous.provenance().identity);
     if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
         backup.chain = ChainSummary {
             changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
@@ -172,9 +168,12 @@ pub async fn save(
     } else if kind == BackupKind::NewHistory {
         renumber(store, source, options, &mut backup).await?;
     }
-    let identity_error = commit_manual_identity(source, &mut backup).await.err();
-    let commit_identity = options.scheduled.map(|scheduled| scheduled.commit_identity);
-    let saved = commit(store, (backup, staged), started, hold, commit_identity).await?;
+    store.put_data_file(&backup, staged).await?;
+    let identity_error = commit_identity(source, previous_identity, &mut backup).await.err();
+    // The time spent on saving counts for the backup clock. For a large database it can be most of
+    // the interval, so without it the clock would barely advance, and no backup would expire.
+    let elapsed = options.scheduled.map(|_| started.elapsed());
+    let saved = commit(store, backup, elapsed.unwrap_or_default(), hold).await?;
     let mut release_error = None;
     // A failure to release the holds is not fatal, so that a new cluster can take over the store
     // even with credentials that cannot delete objects.
@@ -184,15 +183,13 @@ pub async fn save(
         release_error =
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
-    let (cleanup_error, leaked_recipient) = (
-        release_error.or(identity_error).or(saved.cleanup_error).or(stale_files_error),
-        leaked_recipient(store, source),
-    );
-    Ok(SaveOutcome { cleanup_error, leaked_recipient, ..saved })
+    let cleanup_error = release_error.or(saved.cleanup_error).or(stale_files_error);
+    let leaked_recipient = leaked_recipient(store, source);
+    Ok(SaveOutcome { cleanup_error, identity_error, leaked_recipient, ..saved })
 }
 
 impl BackupPlan {
-    fn new(source: &SourceMember, options: SaveOptions<'_>, kind: BackupKind) -> Self {
+    fn new(source: &SourceMember, options: SaveOptions, kind: BackupKind) -> Self {
         let manual = ManualSave { scheduled_ms: None, is_confirmed: options.allow_new_cluster };
         let manual = options.scheduled.is_none().then_some(manual);
         let extension = ManifestExtension {
@@ -243,7 +240,8 @@ impl BackupPlanner<'_> {
         }
         let is_same_timeline = attempt.relation == TimelineRelation::Same;
         let identity = previous.provenance().identity.filter(|_| is_same_timeline);
-        plan.extension.provenance.identity = identity.map(|it| it.carried_forward(&source.ledger));
+        plan.extension.provenance.identity =
+            identity.and_then(|it| it.carried_forward(&source.ledger));
         if let Some(manual) = &mut plan.extension.manual
             && plan.kind != BackupKind::NewHistory
         {
@@ -257,15 +255,16 @@ impl BackupPlanner<'_> {
         Ok(plan)
     }
 
-    /// Returns whether the previous backup is certain to come from another cluster on this
+    /// Returns whether the previous backup, which needs a hold, comes from another cluster on this
     /// timeline. The backup's identity decides that. Without one of its own, its data does.
     async fn follows_copy(&self, attempt: BackupAttempt) -> Result<bool, Error> {
         let Self { source, previous, .. } = *self;
-        if source.provenance.shares_address(previous.provenance()) {
+        let saved = previous.provenance();
+        if source.provenance.shares_address(saved) || saved.is_in(&source.ledger) {
             return Ok(false);
         }
-        if attempt.is_foreign || previous.provenance().has_own_identity() {
-            return Ok(attempt.is_foreign);
+        if !saved.agrees_with(&source.ledger) {
+            return Ok(true);
         }
         Ok(attempt.relation == TimelineRelation::Same
             && source.compare_hashes(previous, HashInput::Stored).await? == Continuity::Differs)
@@ -277,7 +276,7 @@ impl BackupPlanner<'_> {
         let Self { store, catalog, source, previous, .. } = *self;
         let mut attempt = BackupAttempt {
             relation: source.provenance.timeline.compare(previous.timeline()),
-            is_foreign: previous.provenance().is_foreign_to(&source.provenance, &source.ledger),
+            is_foreign: previous.provenance().is_foreign_to(&source.ledger),
             placement: ClusterPlacement::Elsewhere,
             data: Continuity::Differs,
         };
@@ -359,49 +358,17 @@ impl BackupPlanner<'_> {
     }
 }
 
-/// Commits the identity of a manual backup. A scheduled one gets its identity in [`commit`].
-async fn commit_manual_identity(source: &SourceMember, backup: &mut Manifest) -> Result<(), Error> {
-    let ManifestExtension { manual, provenance, .. } = &mut backup.extension;
-    if manual.is_some() {
-        let committed = source.commit_identity().await.map_err(|error| {
-            Error::new(format!("the backup is saved, but the cluster has not recorded it: {error}"))
-        })?;
-        provenance.identity = committed.map(BackupIdentity::Committed).or(provenance.identity);
+/// Has the cluster commit an identity for `backup`, and records it there. `previous` is the
+/// identity that the store's newest backup records.
+async fn commit_identity(
+    source: &SourceMember,
+    previous: Option<BackupIdentity>,
+    backup: &mut Manifest,
+) -> Result<(), Error> {
+    if let Some(identity) = source.commit_identity(previous.map(BackupIdentity::value)).await? {
+        backup.extension.provenance.identity = Some(BackupIdentity::Committed(identity));
     }
     Ok(())
-}
-
-/// Downloads the changes since `base`, or a snapshot if there is no base or the changes are
-/// compacted. Also returns whether the result is a snapshot.
-async fn download(
-    source: &SourceMember,
-    data: &PendingFile,
-    base: Option<&Manifest>,
-    mut progress: impl FnMut(&Download),
-) -> Result<(DataFileInfo, bool), Error> {
-    for _ in 0..DOWNLOADS_MAX {
-        let changes = match base {
-            Some(base) => source.download_changes(data, base).await?,
-            None => None,
-        };
-        let is_snapshot = changes.is_none();
-        let contents = match changes {
-            Some(contents) => contents,
-            None => {
-                data.clear()?;
-                source.download_snapshot(data, &mut progress).await?
-            }
-        };
-        if contents.revision >= source.revision {
-            return Ok((contents, is_snapshot));
-        }
-        data.clear()?;
-    }
-    Err(Error::new(format!(
-        "the endpoint keeps returning data from before the cluster's revision {}; if it is a \
-         proxy, use a member's endpoint",
-        source.revision
-    )))
 }
 
 /// Gives the first backup of a new history the next free number, just before it is committed.
@@ -412,7 +379,7 @@ async fn download(
 async fn renumber(
     store: &BackupStore,
     source: &SourceMember,
-    options: SaveOptions<'_>,
+    options: SaveOptions,
     backup: &mut Manifest,
 ) -> Result<(), Error> {
     let catalog = Catalog::read(store).await?;
@@ -428,7 +395,7 @@ async fn renumber(
         || newest.timeline().compare(backup.timeline()).differs()
         || source.provenance.may_be_copy_of(newest.provenance())
         || options.scheduled.is_some() && newest.extension.manual.is_some()
-        || newest.provenance().is_foreign_to(&source.provenance, &source.current_ledger().await?)
+        || !newest.provenance().agrees_with(&source.current_ledger().await?)
     {
         let number = catalog.next_number() + if should_skip_ahead { NUMBERS_SKIPPED } else { 0 };
         (backup.number, backup.chain.first) = (number, number);

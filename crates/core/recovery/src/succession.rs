@@ -144,16 +144,19 @@ pub enum BackupProblemKind {
 
 impl BackupIdentity {
     /// Returns the value to record in a later backup that has no identity of its own. `ledger`
-    /// belongs to the cluster that saves the later backup.
+    /// belongs to the cluster that saves the later backup. Returns `None` if it has no record of
+    /// the target.
     #[must_use]
-    pub fn carried_forward(self, ledger: &BackupLedger) -> Self {
+    pub fn carried_forward(self, ledger: &BackupLedger) -> Option<Self> {
         match ledger.identities.contains(&self.value()) {
-            true => Self::Shared(self.value()),
-            false => Self::Missing(self.value()),
+            true => Some(Self::Shared(self.value())),
+            false => ledger.knows_target_of(self.value()).then_some(Self::Missing(self.value())),
         }
     }
 
-    fn value(self) -> u64 {
+    /// Returns the ID that a writer has committed.
+    #[must_use]
+    pub fn value(self) -> u64 {
         let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
         identity
     }
@@ -182,7 +185,7 @@ impl BackupAttempt {
         use TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
 
         match (self.relation, self.data) {
-            (Same, _) if self.is_foreign && !injected_bug!(IdentityIgnored) => BackupDecision::Hold,
+            (Same, _) if self.is_foreign => BackupDecision::Hold,
             (Same | Unknown, Continuity::Continues) => BackupDecision::Continue,
             (Same | Unknown, Continuity::Unknown) => BackupDecision::NewChain,
             (Same | Ancestor, _) | (Unrelated, Continuity::Continues) => BackupDecision::Hold,
@@ -202,7 +205,13 @@ impl Provenance {
     /// Determines whether this member's data continues `backup`, which was saved at Raft index
     /// `index`. `hashes` is the result of comparing their revisions and hashes.
     #[must_use]
-    pub fn continuity(&self, backup: &Self, index: u64, hashes: Continuity) -> Continuity {
+    pub fn continuity(
+        &self,
+        ledger: &BackupLedger,
+        backup: &Self,
+        index: u64,
+        hashes: Continuity,
+    ) -> Continuity {
         // Within one run of a member, its data only moves forward.
         let is_same_run = self.shares_run(backup);
         let is_same_timeline = self.timeline.compare(&backup.timeline) == TimelineRelation::Same;
@@ -214,9 +223,11 @@ impl Provenance {
             Continuity::Unknown if is_same_run || injected_bug!(UnknownContinuesChain) => {
                 Continuity::Continues
             }
-            // The commit of the backup's identity has failed, so a rolled-back disk would look the
-            // same.
-            Continuity::Unknown if backup.identity.is_some() && !backup.has_own_identity() => {
+            // If neither the data nor the ledger confirms the backup, the disk may have been rolled
+            // back.
+            Continuity::Unknown
+                if is_same_timeline && backup.identity.is_some() && !backup.is_in(ledger) =>
+            {
                 Continuity::Differs
             }
             hashes => hashes,
@@ -261,17 +272,31 @@ impl Provenance {
             && self.corruptions.iter().any(is_later_corruption)
     }
 
-    /// Returns whether this backup was saved by another writer than `cluster`, which owns `ledger`.
-    /// That is the case if the backup's identity is in the writer's ledger but not in `ledger`, or
-    /// the other way around. If the identity is too old for the ledger, the addresses decide. A
-    /// backup without an identity is never foreign, so only its timeline is compared.
+    /// Returns whether `ledger` has this backup's own identity, which proves that its cluster saved
+    /// the backup.
     #[must_use]
-    pub fn is_foreign_to(&self, cluster: &Self, ledger: &BackupLedger) -> bool {
-        let is_missing = |identity| matches!(identity, BackupIdentity::Missing(_));
-        self.identity.is_some_and(|recorded| match ledger.may_have_dropped(recorded.value()) {
-            true => !self.shares_address(cluster),
-            false => is_missing(recorded) != is_missing(recorded.carried_forward(ledger)),
+    pub fn is_in(&self, ledger: &BackupLedger) -> bool {
+        self.has_own_identity() && self.agrees_with(ledger)
+    }
+
+    /// Returns whether `ledger` and the writer's ledger both have the identity that this backup
+    /// records, or both lack it. A backup without an identity agrees with every ledger.
+    #[must_use]
+    pub fn agrees_with(&self, ledger: &BackupLedger) -> bool {
+        self.identity.filter(|_| !injected_bug!(IdentityIgnored)).is_none_or(|recorded| {
+            ledger.identities.contains(&recorded.value())
+                != matches!(recorded, BackupIdentity::Missing(_))
         })
+    }
+
+    /// Returns whether `ledger` proves that another cluster saved this backup.
+    ///
+    /// A ledger without any record of the target proves nothing. It may have been cleared when the
+    /// cluster was reopened for etcd, or a proxy from an older release may have omitted it.
+    #[must_use]
+    pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
+        self.identity.is_some_and(|recorded| ledger.knows_target_of(recorded.value()))
+            && !self.agrees_with(ledger)
     }
 
     /// Returns whether the writer has committed an identity for this backup.
@@ -377,7 +402,7 @@ mod tests {
             (&repaired, 9, Continuity::Continues, Continuity::Unknown),
             (&repaired, 10, Continuity::Continues, Continuity::Continues),
         ] {
-            assert_eq!(cluster.continuity(&backup, index, hashes), expected);
+            assert_eq!(cluster.continuity(&<_>::default(), &backup, index, hashes), expected);
         }
         assert_eq!(
             [9, 10].map(|index| repaired.found_source_corrupt(&backup, index)),
@@ -386,50 +411,39 @@ mod tests {
         assert!(!repaired.found_source_corrupt(&Provenance { member: 8, ..backup }, 9));
     }
 
+    fn ledger(identity: u64) -> BackupLedger {
+        BackupLedger { identities: vec![identity], ..BackupLedger::default() }
+    }
+
     #[test]
-    fn an_inherited_identity_identifies_the_writer() {
-        let (production, copy) =
-            (BackupLedger { identities: vec![7], ..<_>::default() }, <_>::default());
-        let scheduled = BackupIdentity::Committed(7);
+    fn an_identity_identifies_the_writer_to_a_cluster_that_knows_the_target() {
+        let (production, copy, of_other_target) = (ledger(7), ledger(6), ledger(1 << 32));
+        let committed = BackupIdentity::Committed(7);
         for (identity, expected) in [
-            (None, [false, false]),
-            (Some(scheduled), [false, true]),
-            (Some(scheduled.carried_forward(&production)), [false, true]),
-            (Some(scheduled.carried_forward(&copy)), [true, false]),
+            (None, [false, false, false]),
+            (Some(committed), [false, true, false]),
+            (committed.carried_forward(&production), [false, true, false]),
+            (committed.carried_forward(&copy), [true, false, false]),
+            (committed.carried_forward(&of_other_target), [false, false, false]),
         ] {
             let backup = Provenance { identity, ..Provenance::default() };
-            let is_foreign = |ledger| backup.is_foreign_to(&backup, ledger);
-            assert_eq!([&production, &copy].map(is_foreign), expected);
+            let is_foreign = |ledger| backup.is_foreign_to(ledger);
+            assert_eq!([&production, &copy, &of_other_target].map(is_foreign), expected);
         }
     }
 
     #[test]
-    fn a_full_ledger_accepts_only_older_identities_from_the_same_address() {
-        let (here, mut ledger) = (provenance("here", "a"), BackupLedger::default());
-        let dropped = ledger.next_identity(7);
-        (0..2_000).for_each(|_| ledger.add_identity(ledger.next_identity(7)));
-        for (url, identity, expected) in [
-            ("here", dropped, false),
-            ("there", dropped, true),
-            ("here", ledger.identities[1] + 1, true),
-            ("here", ledger.next_identity(7), true),
+    fn a_backup_that_the_ledger_does_not_confirm_must_be_comparable() {
+        let (cluster, etcd) = (provenance("here", "a"), Provenance::default());
+        for (cluster, identity, expected) in [
+            (&cluster, None, Continuity::Unknown),
+            (&cluster, Some(BackupIdentity::Committed(7)), Continuity::Unknown),
+            (&cluster, Some(BackupIdentity::Committed(1 << 32)), Continuity::Differs),
+            (&cluster, Some(BackupIdentity::Shared(7)), Continuity::Differs),
+            (&etcd, Some(BackupIdentity::Shared(7)), Continuity::Unknown),
         ] {
-            let identity = Some(BackupIdentity::Committed(identity));
-            let backup = Provenance { identity, ..provenance(url, "a") };
-            assert_eq!(backup.is_foreign_to(&here, &ledger), expected, "{backup:?}");
-        }
-    }
-
-    #[test]
-    fn a_backup_whose_commit_has_failed_must_be_comparable() {
-        let cluster = provenance("here", "a");
-        for (identity, expected) in [
-            (None, Continuity::Unknown),
-            (Some(BackupIdentity::Committed(7)), Continuity::Unknown),
-            (Some(BackupIdentity::Shared(7)), Continuity::Differs),
-        ] {
-            let backup = Provenance { identity, ..cluster.clone() };
-            assert_eq!(cluster.continuity(&backup, 1, Continuity::Unknown), expected);
+            let backup = Provenance { identity, ..provenance("here", "a") };
+            assert_eq!(cluster.continuity(&ledger(7), &backup, 1, Continuity::Unknown), expected);
         }
     }
 

@@ -250,7 +250,9 @@ impl Autopilot for Pilot {
             let caught_up = self.handle.linearize().await;
             caught_up.map_err(|error| Status::unavailable(error.to_string()))?;
         }
-        let identity = if request.commits_identity { commit_identity(self).await? } else { None };
+        let previous = Some(request.previous_identity).filter(|identity| *identity != 0);
+        let identity =
+            if request.commits_identity { commit_identity(self, previous).await? } else { None };
         let state = self.handle.published();
         let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let timeline = state.saved_timeline().map(ToString::to_string);

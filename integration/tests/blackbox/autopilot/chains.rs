@@ -36,7 +36,7 @@ fn files(target: &Path, extension: &str) -> Vec<PathBuf> {
 
 /// Makes 20 writes, and compacts only the start of the history. The cluster's hashes can then not
 /// be compared with those of earlier backups.
-fn write_and_compact(etcdctl: &Etcdctl) {
+pub(super) fn write_and_compact(etcdctl: &Etcdctl) {
     (0..20).for_each(|_| drop(etcdctl.run(&["put", "filler", ""])));
     etcdctl.run(&["compaction", "--physical", "2"]);
 }
@@ -102,7 +102,8 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     let output = etcdctl.run(&save);
-    assert!(output.contains("another writer") && output.contains("Deleted backups: 0"), "{output}");
+    assert!(output.contains("may not continue"), "{output}");
+    assert!(output.contains("Deleted backups: 0"), "{output}");
     write_and_compact(&etcdctl);
     assert!(etcdctl.run(&[&save[..], &["--full"]].concat()).contains("Deleted backups: 1"));
     assert!(etcdctl.run(&["backup", "list", &target]).starts_with("backup 1:"));

@@ -3,6 +3,7 @@
 //! the other writer's backups.
 
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -51,6 +52,17 @@ impl BackupTarget {
         (cluster, etcdctl)
     }
 
+    /// Stops `original`, and starts a clone at other addresses. The clone writes a key, and saves a
+    /// manual backup.
+    fn save_from_clone(&self, original: &mut Cluster) -> Cluster {
+        let mut clone = stop_and_clone(original);
+        clone.start_all();
+        let etcdctl = clone.own_etcdctl().with_long_timeout();
+        etcdctl.run(&["put", "of-the-copy", ""]);
+        etcdctl.run(&["backup", "save", &self.path]);
+        clone
+    }
+
     /// Returns the numbers of the backups whose `field` has this value in `backup list -wjson`.
     fn numbers_where(&self, etcdctl: &Etcdctl, field: &str, value: &serde_json::Value) -> Vec<u64> {
         // Retention can delete a manifest between the listing and the read.
@@ -92,6 +104,15 @@ impl BackupTarget {
         let plain = self.numbers_where(etcdctl, "encryption", &serde_json::Value::Null);
         assert_eq!(plain.is_empty(), self.is_encrypted);
     }
+}
+
+/// Stops the only member of `original`, and copies its data to a cluster at other addresses, which
+/// is not started yet.
+pub(super) fn stop_and_clone(original: &mut Cluster) -> Cluster {
+    original.members[0].terminate();
+    let clone = Cluster::prepare(Server::under_test(), 1, &[]);
+    copy(&original.members[0].data_dir, &clone.members[0].data_dir);
+    clone
 }
 
 /// Runs the command that a member's log line suggests, as an operator on that machine would.
@@ -150,13 +171,7 @@ fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
 fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
     let [target, _] = BackupTarget::plain_and_encrypted();
     let (mut original, etcdctl) = target.start(1);
-    original.members[0].terminate();
-    let mut clone = Cluster::prepare(Server::under_test(), 1, &[]);
-    copy(&original.members[0].data_dir, &clone.members[0].data_dir);
-    clone.start_all();
-    let clone_etcdctl = clone.own_etcdctl().with_long_timeout();
-    clone_etcdctl.run(&["put", "of-the-copy", ""]);
-    clone_etcdctl.run(&["backup", "save", &target.path]);
+    let _clone = target.save_from_clone(&mut original);
     original.members[0].add_flag("--backup-interval=1h".into());
     original.members[0].start();
     harness::until("the original has saved", || !target.held_numbers(&etcdctl).is_empty());
@@ -183,7 +198,6 @@ fn a_rolled_back_disk_keeps_the_manual_backup_with_its_lost_writes() {
     assert_eq!(target.restore_keys(&etcdctl, &["--number", &held]).unwrap(), "filler first");
 }
 
-/// Without scheduled backups, the cluster has no identities that tell it from a copy.
 #[test]
 fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
     for (has_moved, writes_of_copy, forced_starts, message) in [
@@ -238,14 +252,11 @@ fn a_forced_cluster_can_save_after_a_copy_has_continued_its_chain() {
     let etcdctl = original.own_etcdctl().with_long_timeout();
     etcdctl.run(&["put", "first", ""]);
     etcdctl.run(&["backup", "save", &target.path]);
-    original.members[0].terminate();
-    let mut clone = Cluster::prepare(Server::under_test(), 1, &[]);
-    copy(&original.members[0].data_dir, &clone.members[0].data_dir);
-    clone.start_all();
-    let clone_etcdctl = clone.own_etcdctl().with_long_timeout();
-    clone_etcdctl.run(&["put", "of-the-copy", ""]);
-    clone_etcdctl.run(&["backup", "save", &target.path]);
-    assert!(target.held_numbers(&clone_etcdctl).is_empty(), "the copy has continued the chain");
+    let clone = target.save_from_clone(&mut original);
+    assert!(
+        target.held_numbers(&clone.own_etcdctl()).is_empty(),
+        "the copy has continued the chain"
+    );
 
     force_new_cluster(&mut original.members[0]);
     // Only the first manifest has the cluster's address. A read error is no reason to refuse.
@@ -345,8 +356,16 @@ fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
     assert_eq!(target.held_numbers(&etcdctl), held);
     assert_eq!(eventually(WAIT_MAX, "a restore", || target.restore_keys(&etcdctl, &[])), "first");
 
-    // An unreadable manifest of a held backup blocks neither backups nor restores.
+    // A damaged or unreadable manifest of a held backup blocks neither backups nor restores.
     let last_held = own.with_file_name(format!("backup-{:010}.json", held[held.len() - 1]));
+    fs::write(&last_held, "{").unwrap();
+    let damaged = format!("the manifest of backup {} is damaged", held[held.len() - 1]);
+    eventually(WAIT_MAX, "the warning", || {
+        let mut get = Command::new(&etcdctl.path);
+        let output = get.args(["get", "first", "--snapshot", &target.path]).output().unwrap();
+        let is_named = String::from_utf8_lossy(&output.stderr).contains(&damaged);
+        if is_named && output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
     fs::remove_file(&last_held).unwrap();
     fs::create_dir(&last_held).unwrap();
     etcdctl.run(&["put", "last", ""]);
@@ -432,7 +451,10 @@ fn a_lock_left_by_a_dead_machine_does_not_block_backups() {
         .map(|name| Path::new(&target.path).join(name));
     let locks = unfinished.each_ref().map(|path| File::create(path).unwrap());
     locks.iter().for_each(|file| file.lock().unwrap());
+    // A concurrent save has just created this file, and is about to lock it.
+    let new = File::create(Path::new(&target.path).join("backup-0000000002.json.part")).unwrap();
     let (_cluster, _) = target.start(1);
+    assert_eq!(new.metadata().unwrap().nlink(), 1);
     assert!(unfinished.iter().all(|path| path.exists()));
     locks[0].set_modified(std::time::UNIX_EPOCH).unwrap();
     locks[1].set_len(1).and_then(|()| locks[1].unlock()).unwrap();

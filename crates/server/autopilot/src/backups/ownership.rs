@@ -8,12 +8,10 @@
 use backup::{Manifest, StoreOverview};
 use recovery::TimelineRelation;
 use recovery::succession::Provenance;
-use tracing::warn;
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::BackupTaskError;
-use crate::backup_identity::commit_identity;
 use crate::pilot::Pilot;
 
 /// Returns whether this member should save the next backup.
@@ -55,7 +53,7 @@ pub(super) fn newest_own_backup<'a>(
     let is_own = |backup: &&Manifest| match own_provenance.timeline.compare(backup.timeline()) {
         TimelineRelation::Same => {
             let backup_provenance = backup.provenance();
-            !backup_provenance.is_foreign_to(&own_provenance, &ledger)
+            backup_provenance.agrees_with(&ledger)
                 && !own_provenance.may_be_copy_of(backup_provenance)
         }
         TimelineRelation::Unknown => has_cluster_id(pilot, backup),
@@ -72,13 +70,4 @@ pub(super) fn provenance(pilot: &Pilot) -> Provenance {
 
 pub(super) fn has_cluster_id(pilot: &Pilot, backup: &Manifest) -> bool {
     backup.cluster_id() == format!("{:x}", pilot.handle.identity().cluster.0)
-}
-
-/// Commits the identity of a scheduled backup. A failure is only logged, because a backup without
-/// an identity is better than none.
-pub(super) async fn try_commit_identity(pilot: Pilot) -> Option<u64> {
-    commit_identity(&pilot).await.unwrap_or_else(|error| {
-        warn!("error" = error.message(), "failed to commit a backup's identity");
-        None
-    })
 }

@@ -23,7 +23,6 @@ use backup::{
 };
 use client::Client;
 use config::BackupConfig;
-use futures_util::FutureExt;
 use host::Incident;
 use jiff::Timestamp;
 use metrics::Page;
@@ -34,7 +33,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::ownership::{is_backup_writer, newest_own_backup, try_commit_identity};
+use super::ownership::{is_backup_writer, newest_own_backup};
 use super::target::{as_argument, is_directory, newest, open, overview, run_on_thread};
 use super::target_state::TargetState;
 use super::{mounts, problems, scratch};
@@ -301,12 +300,11 @@ impl BackupScheduler {
         waited: (u64, Duration),
         is_damaged: bool,
     ) -> Result<Manifest, BackupTaskError> {
-        let commit_identity = &|| try_commit_identity(self.pilot.clone()).boxed();
         let was_overtaken = self.target_state.lock().was_overtaken;
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
             allow_new_cluster: false,
-            scheduled: Some(ScheduledSave { waited, is_damaged, was_overtaken, commit_identity }),
+            scheduled: Some(ScheduledSave { waited, is_damaged, was_overtaken }),
         };
         let started = self.started.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
@@ -323,6 +321,9 @@ impl BackupScheduler {
         self.pilot.handle.record_incident(&Incident::Backup(text), &kind);
         if let Some(name) = saved.leaked_recipient {
             warn!("recipient" = name, "saved a backup without the CAs, because a key has leaked");
+        }
+        if let Some(reason) = saved.identity_error {
+            warn!("error" = %reason, "failed to commit a backup's identity");
         }
         if let Some(reason) = saved.cleanup_error {
             warn!("error" = %reason, "failed to remove the files of an interrupted backup");

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use recovery::ledger::next_identity;
 use recovery::retention::{ChainAge, expired_backups};
 use recovery::succession::{BackupAttempt, BackupDecision, BackupIdentity, Continuity, Provenance};
 
@@ -37,12 +38,12 @@ impl DisasterRun<'_> {
             next.clock = next.clock.in_new_chain();
         }
         let inherited = newest.provenance.identity.filter(|_| newest.history == next.history);
-        // A manual backup is saved even if its identity cannot be committed.
+        // A backup is saved even if its identity cannot be committed.
         let commits = next.is_scheduled || self.random.permille(800);
         next.provenance.identity = if commits {
-            Some(BackupIdentity::Committed(self.commit_identity(group)))
+            Some(BackupIdentity::Committed(self.commit_identity(group, inherited)))
         } else {
-            inherited.map(|identity| identity.carried_forward(&self.disk(at).ledger))
+            inherited.and_then(|identity| identity.carried_forward(&self.disk(at).ledger))
         };
         // The member can crash after committing the backup's identity, and before writing the
         // manifest.
@@ -81,8 +82,8 @@ impl DisasterRun<'_> {
         }
     }
 
-    fn commit_identity(&mut self, group: &[usize]) -> u64 {
-        let identity = self.random.next();
+    fn commit_identity(&mut self, group: &[usize], previous: Option<BackupIdentity>) -> u64 {
+        let identity = next_identity(previous.map(BackupIdentity::value), self.random.next());
         for &member in group {
             let disk = self.disk_mut(member);
             disk.ledger.add_identity(identity);
@@ -107,11 +108,12 @@ impl DisasterRun<'_> {
         let reserved = self.reservations.iter().filter(|(machine, _)| self.runs_on(at, *machine));
         let reserved = Vec::from_iter(reserved.map(|(_, number)| *number));
         let writers = Vec::from_iter(self.backups.iter().map(|backup| &backup.provenance));
+        let ledger = &self.disk(at).ledger;
         let attempt = BackupAttempt {
             relation: cluster.timeline.compare(&saved.timeline),
-            is_foreign: saved.is_foreign_to(cluster, &self.disk(at).ledger),
+            is_foreign: saved.is_foreign_to(ledger),
             placement: cluster.placement(&writers, newest.number, &reserved),
-            data: cluster.continuity(saved, newest.state.len() as u64, hashes),
+            data: cluster.continuity(ledger, saved, newest.state.len() as u64, hashes),
         };
         attempt.decide()
     }
