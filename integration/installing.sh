@@ -31,9 +31,18 @@ lacks_debian_12() {
 
 # Go 1.21 and later download the toolchain that a module needs. Older versions cannot read its file.
 lacks_go() {
-    local module=${BASH_SOURCE[0]%/*}/references/x509
+    local module=${BASH_SOURCE[0]%/*}/clients/go
     (cd "$module" && go list -m) &> /dev/null ||
         echo "no usable Go: install version $(sed -n 's/^go //p' "$module/go.mod") or newer"
+}
+
+lacks_java() {
+    javac --release 25 --version &> /dev/null || echo "no usable JDK: install version 25 or newer"
+}
+
+lacks_maven() {
+    printf '3.10\n%s\n' "$(mvn --quiet --version 2> /dev/null)" | sort --version-sort --check=quiet ||
+        echo "no usable Maven: install version 3.10 or newer"
 }
 
 lacks_micromamba() {
@@ -46,8 +55,8 @@ lacks_namespaces() {
 }
 
 lacks_node() {
-    has npm && node -e 'process.exit(+(parseInt(process.versions.node) < 20))' 2> /dev/null ||
-        echo "no usable Node.js: install version 20 or newer, with npm"
+    has npm && node -e 'process.exit(+(parseInt(process.versions.node) < 26))' 2> /dev/null ||
+        echo "no usable Node.js: install version 26 or newer, with npm"
 }
 
 lacks_openssl() {
@@ -60,8 +69,8 @@ lacks_pip() {
 }
 
 lacks_recent_python() {
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null ||
-        echo "no usable Python: install version 3.11 or newer"
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2> /dev/null ||
+        echo "no usable Python: install version 3.15 or newer"
 }
 
 # available <name> <requirement...>: whether the machine has the requirements of a tool. If not,

@@ -17,7 +17,7 @@ jobs:
     # The tests unpack Debian 12 packages. They mount disks and start a Docker engine, which needs
     # privileges and temporary directories that are not on the container's overlay.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 2g --volume /tmp --volume /var/tmp
       volumes:
         - /usr/local/lib/android:/unused/android
@@ -34,19 +34,30 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version-file: integration/references/etcd-3.7/go.mod
+          go-version-file: integration/clients/go/go.mod
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      # Debian 12 has older versions of these. The packaged Maven only fetches the current one.
+      - name: Install Python, Java and Maven
+        run: |
+          micromamba create --quiet --yes --prefix /opt/tools --channel conda-forge \
+              "python=$(cat .python-version)" openjdk=25 maven
+          export JAVA_HOME=/opt/tools/lib/jvm
+          /opt/tools/bin/mvn --quiet dependency:unpack -DoutputDirectory=/opt \
+              -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DmarkersDirectory=/tmp/markers
+          mkdir /opt/python
+          ln -s /opt/tools/bin/python3 /opt/python/
+          echo "JAVA_HOME=$JAVA_HOME" >> "$GITHUB_ENV"
+          printf '%s\n' /opt/python "$JAVA_HOME/bin" /opt/apache-maven-3.10.3/bin >> "$GITHUB_PATH"
       - name: Prepare the machine
         run: |
           apt-get update -qq
-          apt-get install -qq -y python3-pip python3-venv
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # Docker, the kubelet and the memory limit test create cgroups. A cgroup can only delegate its

@@ -43,7 +43,7 @@ export function hexByte(byte: number): string {
  */
 export function display(bytes: Uint8Array): string {
   let shown = "";
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const first = bytes[at] ?? 0;
     const length = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : first >= 0xc0 ? 2 : 1;
     const character =

@@ -69,7 +69,7 @@ export async function* stream<T>(
   if (!body) return;
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   try {
-    for (let unfinished = ""; ; ) {
+    for (let unfinished = ""; ;) {
       const { done, value } = await reader.read().catch(unreachable);
       if (done) return;
       const lines = value.split("\n");

@@ -50,7 +50,7 @@ export const SEPARATOR = 0x2f;
  */
 export function levelsOf(name: Uint8Array, from = 0): Uint8Array[] {
   const levels: Uint8Array[] = [];
-  for (let end = name.indexOf(SEPARATOR, from + 1); end >= 0; ) {
+  for (let end = name.indexOf(SEPARATOR, from + 1); end >= 0;) {
     levels.push(name.subarray(0, end + 1));
     end = name.indexOf(SEPARATOR, end + 2);
   }
