@@ -25,13 +25,13 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version-file: integration/references/etcd-3.7/go.mod
+          go-version-file: integration/clients/go/go.mod
           cache: false
       - name: Check that the tag is the release in Cargo.toml
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Build the archives, the image and the packages
         run: |
-          rustup default 1.95
+          rustup default 1.100
           cargo xtask dist
           cargo xtask image
           cargo xtask packages

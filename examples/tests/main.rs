@@ -1,14 +1,11 @@
 //! Runs the examples, which Cargo builds together with the tests.
 
-use std::env;
 use std::process::Command;
 
-use harness::{MemberSetup, WAIT_MAX, succeed};
+use harness::{MemberSetup, WAIT_MAX, profile_dir, succeed};
 
 fn example(name: &str) -> Command {
-    let test = env::current_exe().expect("a running test has a path");
-    let profile = test.ancestors().nth(2).expect("tests are built in target/<profile>/deps");
-    Command::new(profile.join("examples").join(name))
+    Command::new(profile_dir().join("examples").join(name))
 }
 
 #[test]

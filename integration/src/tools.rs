@@ -128,12 +128,9 @@ fn parse_version(word: &str) -> Option<(u32, u32, u32)> {
     Some((numbers.next()??, numbers.next()??, numbers.next()??))
 }
 
-/// Returns the path of the etcdd from the same build. Tests are in `target/<profile>/deps`, and
-/// binaries are one directory above.
+/// Returns the path of the etcdd from the same build.
 fn built_etcdd() -> PathBuf {
-    let test = env::current_exe().expect("a running test has a path");
-    let profile = test.ancestors().nth(2).expect("tests are built in target/<profile>/deps");
-    profile.join("etcdd")
+    harness::profile_dir().join("etcdd")
 }
 
 /// The tools that `integration/setup` has installed.

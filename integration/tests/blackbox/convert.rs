@@ -71,9 +71,8 @@ fn members_are_converted_one_by_one_under_load() {
     }
     load.wait_for_more(500);
     let ledger = load.finish();
-    for position in 0..3 {
-        let mut client = cluster.members[position].client();
-        ledger.check_exclusive("load", &mut client, Consistency::Linearizable);
+    for member in &cluster.members {
+        ledger.check_exclusive("load", &mut member.client(), Consistency::Linearizable);
     }
     cluster.check_same_data();
     println!("all converted members have the {} acknowledged writes", ledger.len());

@@ -58,10 +58,10 @@ fn a_cluster_behind_nginx_moves_to_etcdd() {
     let _proxies = [0, 1, 2].map(|position| put_behind_proxy(&mut cluster, position, Proxy::Nginx));
     cluster.start_etcd();
     let etcdctl = cluster.own_etcdctl();
-    for position in 0..3 {
+    for member in &mut cluster.members {
         eventually(WAIT_MAX, "a safe state", || etcdctl.try_run(&["migrate", "status"]));
-        cluster.members[position].restart_as(Server::under_test());
-        put(&cluster.members[position], "key");
+        member.restart_as(Server::under_test());
+        put(member, "key");
     }
     eventually(WAIT_MAX, "the end of the migration", || etcdctl.try_run(&["migrate", "finish"]));
     cluster.members[2].wait_for_log(&["using HTTP/1.1"]);

@@ -207,7 +207,7 @@ fn member_facts(writer: &mut SignatureWriter<'_>, prefix: &str, item: &Item) -> 
             let generics = writer.generics(&alias.generics);
             format!("type {name}{generics} = {}", writer.type_(&alias.type_))
         }
-        ItemEnum::AssocType { generics, bounds, type_ } => {
+        ItemEnum::AssocType { generics, bounds, type_, .. } => {
             let value: String = type_.iter().map(|it| format!(" = {}", writer.type_(it))).collect();
             format!("type {name}{}{}{value}", writer.generics(generics), writer.bounds(bounds))
         }

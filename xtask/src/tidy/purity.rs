@@ -85,7 +85,8 @@ fn check_source(source: &Source) -> Vec<Violation> {
     }
     // Apart from `std`, these are the names through which `jiff` reads the clock or the local time
     // zone.
-    let paths: [&[&str]; 4] = [&["std"], &["Timestamp", "::", "now"], &["Zoned"], &["TimeZone"]];
+    let paths: [&[&str]; 4] =
+        [&["std"], &["Timestamp", "::", "now"], &["ZonedDateTime"], &["TimeZone"]];
     for line in paths.into_iter().flat_map(|path| source.find(path)) {
         if !source.is_test(line) {
             let message = "must not use std or a clock, because the crate is deterministic";

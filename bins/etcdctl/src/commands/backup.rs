@@ -12,7 +12,7 @@ use backup::{
     RestorePoint, RetentionPolicy, SaveOptions, StoreOverview,
 };
 use go::{format_size, quote};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;
 use serde_json::json;
@@ -398,7 +398,7 @@ fn restore_point(call: &CommandCall) -> Result<RestorePoint, CliFailure> {
         }
         (number, None, Some(text)) => {
             let invalid = |reason| CliFailure::bad_arguments(format!("--time {text:?} {reason}"));
-            let time = PastTime::parse_past(text, &Zoned::now()).map_err(invalid)?;
+            let time = PastTime::parse_past(text, &ZonedDateTime::now()).map_err(invalid)?;
             Ok(RestorePoint::Time(time, number.map(i64::unsigned_abs)))
         }
         _ => Err(CliFailure::bad_arguments("--time does not go with --rev")),

@@ -77,8 +77,7 @@ const fn check_flags(prefix: &'static str) -> [Flag; 4] {
 
 fn load_size(call: &CommandCall) -> Result<LoadSize, CliFailure> {
     let name = call.flags.string("load");
-    let unknown =
-        || CliFailure::bad_feature(format!("unknown load option {}", name.escape_debug()));
+    let unknown = || CliFailure::bad_feature(format!("unknown load option {}", go::escape(name)));
     LoadSize::from_name(name).ok_or_else(unknown)
 }
 
@@ -90,7 +89,7 @@ fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure>
     call.block_on(LoadTest::prepare(&client, prefix, timeout))?.map_err(|error| match error {
         CheckError::PrefixInUse(_) => CliFailure::invalid_input(format!(
             "{error}. Delete with {quote_mark}etcdctl del --prefix {}{quote_mark} first",
-            prefix.escape_debug()
+            go::escape(prefix)
         )),
         CheckError::Request(error) => request_failure(error),
         error => error.into(),

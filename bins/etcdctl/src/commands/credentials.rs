@@ -132,7 +132,7 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     // The PEM is empty if a renewal is not due yet.
     let (record, is_new) =
         (issued.certificate.clone().unwrap_or_default(), !issued.certificate_pem.is_empty());
-    let write_result = write_files(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
+    let write_result = write_files(&paths, &issued, (!request.is_renewal).then_some(&key));
     // Do not leave a valid certificate behind if its files could not be written.
     if write_result.is_err() && is_new {
         let request = message!(RevokeRequest { name: record.serial.clone() });

@@ -110,9 +110,12 @@ fn inspect_backups(call: &CommandCall) -> Result<BackupTargetInfo, CliFailure> {
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
     let mut backups = match call.block_on(backup::newest_complete(&store))? {
-        Ok(newest) => BackupTargetInfo::new(target.to_owned(), Ok(newest.time.into()))
-            .with_cluster_id(newest.cluster_id())
-            .with_timeline(newest.timeline()),
+        Ok(newest) => {
+            let time = newest.time.try_into().map_err(tools::QueryError::other);
+            BackupTargetInfo::new(target.to_owned(), time)
+                .with_cluster_id(newest.cluster_id())
+                .with_timeline(newest.timeline())
+        }
         Err(error) => {
             BackupTargetInfo::new(target.to_owned(), Err(tools::QueryError::other(error)))
         }

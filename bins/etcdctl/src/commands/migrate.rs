@@ -206,8 +206,8 @@ fn as_text(progress: &MigrationProgress) -> String {
     let rows = progress.members.iter().map(|member| {
         [
             format!("{:x}", member.id),
-            member.name.escape_debug().to_string(),
-            member.software.to_string().escape_debug().to_string(),
+            go::escape(&member.name),
+            go::escape(&member.software.to_string()),
             member.hash.as_ref().map_or("-".to_owned(), u32::to_string),
         ]
     });

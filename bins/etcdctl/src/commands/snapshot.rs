@@ -40,7 +40,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     if version.is_empty() {
         return Ok(());
     }
-    write_stdout(format!("Server version {}\n", version.escape_debug()).as_bytes())
+    write_stdout(format!("Server version {}\n", go::escape(&version)).as_bytes())
 }
 
 /// Downloads a snapshot to `target`, and returns the member's storage version.

@@ -9,7 +9,7 @@ use backup::{BackupSelection, BackupStore, PastTime, RestorePoint};
 use client::Client;
 use futures_util::future::join_all;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use proto::historypb::TimesResponse;
 use recovery::times::{AmbiguityCause, AmbiguousTime, TOLERANCE_S, TimeMap};
 
@@ -109,7 +109,10 @@ impl TimeFlag {
         }
         let text = call.flags.string(&flag);
         let invalid = |reason| CliFailure::bad_arguments(format!("--{flag} {text:?} {reason}"));
-        Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, flag_prefix }))
+        Ok(Some(Self {
+            time: PastTime::parse(text, &ZonedDateTime::now()).map_err(invalid)?,
+            flag_prefix,
+        }))
     }
 
     /// Looks up the time in one member's map. Also queries the other endpoints if that map has a

@@ -94,9 +94,9 @@ fn as_text(status: &StatusResponse) -> String {
     let row = |member: &MemberRelease| {
         let (release, level) = match member.release.as_str() {
             "" => ("-".to_owned(), "-".to_owned()),
-            release => (release.escape_debug().to_string(), member.known_level.to_string()),
+            release => (go::escape(release), member.known_level.to_string()),
         };
-        [format!("{:x}", member.id), member.name.escape_debug().to_string(), release, level]
+        [format!("{:x}", member.id), go::escape(&member.name), release, level]
     };
     let are_all_releases_known = status.members.iter().all(|member| !member.release.is_empty());
     // `obstacles` lists what blocks `upgrade finish`, and `waiting` lists the features that it

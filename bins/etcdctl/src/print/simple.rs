@@ -30,7 +30,7 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
             response.prev_kvs.iter().for_each(|kv| lines.key_value(kv));
         }
         Printable::Downgrade(response, action) => {
-            let version = response.version.escape_debug();
+            let version = go::escape(&response.version);
             lines.line(&format!("Downgrade {action} success, cluster version {version}"));
         }
         Printable::Get(response, output) => lines.range(response, output),

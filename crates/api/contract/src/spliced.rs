@@ -94,7 +94,6 @@ impl From<spliced::WatchResponse> for WatchPiece {
 }
 
 /// Reassembles a stream of chunks into whole, decoded watch responses.
-#[must_use]
 pub fn joined(chunks: Messages<WatchPiece>) -> Messages<WatchResponse> {
     let responses = stream::try_unfold(chunks, |mut chunks| async move {
         let Some(first) = chunks.try_next().await? else { return Ok(None) };

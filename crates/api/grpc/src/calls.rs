@@ -248,6 +248,7 @@ impl Dispatcher {
     }
 
     /// Serves a server-streaming call: one request, and a stream of responses.
+    #[expect(clippy::boxed_local, reason = "the dispatcher has already boxed the request")]
     pub(crate) fn serve_server_stream<M, A, F>(
         &self,
         method: Method,
@@ -268,6 +269,7 @@ impl Dispatcher {
     }
 
     /// Serves a bidirectional streaming call.
+    #[expect(clippy::boxed_local, reason = "the dispatcher has already boxed the request")]
     pub(crate) fn serve_bidi_stream<M, A, F>(
         &self,
         method: Method,
@@ -292,6 +294,7 @@ impl Dispatcher {
     }
 
     /// Decodes the body of a watch call into a stream of requests.
+    #[expect(clippy::boxed_local, reason = "the dispatcher has already boxed the request")]
     pub(crate) fn watch_requests(
         &self,
         method: Method,

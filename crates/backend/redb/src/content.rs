@@ -113,7 +113,7 @@ impl home::ContentStore for RedbContentStore {
                         else {
                             continue;
                         };
-                        records.retain_in::<&[u8], _>(key_range.range(), |key, value| {
+                        records.retain_in(key_range.range(), |key, value| {
                             *live_bytes -= (key.len() + value.len()) as u64;
                             false
                         })?;

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use home::LockableFile;
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The unit in which `redb` reads and writes, except for its header.
@@ -142,7 +142,7 @@ impl ChecksummedFile {
 }
 
 impl StorageBackend for ChecksummedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let physical_len = self.file.len()?;
         Ok(match physical_len.checked_sub(HEADERS_BYTES) {
             None => 0,
@@ -150,7 +150,7 @@ impl StorageBackend for ChecksummedFile {
         })
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if offset < PAGE_BYTES as u64 {
             let start = usize::try_from(offset).expect("the offset is within the header page");
             let header = self.header.lock();
@@ -162,24 +162,24 @@ impl StorageBackend for ChecksummedFile {
         let (first, count) = page_range(offset, out.len());
         let mut frames = vec![0; count * FRAME_BYTES];
         self.file.read(frame_offset(first), &mut frames)?;
-        for ((frame, page), out) in
-            frames.chunks_exact(FRAME_BYTES).zip(first..).zip(out.chunks_exact_mut(PAGE_BYTES))
-        {
+        let (frames, _) = frames.as_chunks::<FRAME_BYTES>();
+        let (pages, _) = out.as_chunks_mut::<PAGE_BYTES>();
+        for ((frame, page), out) in frames.iter().zip(first..).zip(pages) {
             let (data, checksum) = frame.split_at(PAGE_BYTES);
             if checksum != xxh3_64_with_seed(data, page).to_le_bytes() {
-                return Err(invalid_data(&format!("the checksum of page {page} is wrong")));
+                return Err(invalid_data(&format!("the checksum of page {page} is wrong")).into());
             }
             out.copy_from_slice(data);
         }
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         assert!(len > 0 && len.is_multiple_of(PAGE_BYTES as u64), "{len} is not a page boundary");
-        self.file.set_len(frame_offset(len / PAGE_BYTES as u64))
+        Ok(self.file.set_len(frame_offset(len / PAGE_BYTES as u64))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut header = self.header.lock();
         // Clear the flag first, because the sync may not cover concurrent page writes.
         self.has_unsynced_pages.store(false, Ordering::SeqCst);
@@ -188,7 +188,7 @@ impl StorageBackend for ChecksummedFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if offset < PAGE_BYTES as u64 {
             let mut header = self.header.lock();
             // The new header may refer to these pages, so they must be durable before it is
@@ -199,11 +199,11 @@ impl StorageBackend for ChecksummedFile {
             }
             let start = usize::try_from(offset).expect("the offset is within the header page");
             header.page[start..start + data.len()].copy_from_slice(data);
-            return header.write(&*self.file);
+            return Ok(header.write(&*self.file)?);
         }
         let (first, count) = page_range(offset, data.len());
         let mut frames = Vec::with_capacity(count * FRAME_BYTES);
-        for (page, data) in (first..).zip(data.chunks_exact(PAGE_BYTES)) {
+        for (page, data) in (first..).zip(data.as_chunks::<PAGE_BYTES>().0) {
             frames.extend_from_slice(data);
             frames.extend_from_slice(&xxh3_64_with_seed(data, page).to_le_bytes());
         }

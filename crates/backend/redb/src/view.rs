@@ -8,6 +8,7 @@ use std::sync::Arc;
 use backend::flat::is_beyond;
 use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
+use redb::ReadableTable;
 
 use crate::content::{KEY_LAYOUT, RecordsSnapshot, RedbContentStore};
 use crate::fault;
@@ -55,7 +56,7 @@ impl View for RedbView {
     ) -> Result<(), Fault> {
         let (snapshot, mut remaining) = (self.snapshot()?, KEY_LAYOUT.within(table, bounds));
         while let Some(key_range) = remaining.take() {
-            let range = snapshot.range::<&[u8]>(key_range.range());
+            let range = snapshot.range(key_range.range());
             let mut range = range.map_err(|error| self.to_fault(&error))?;
             loop {
                 let next = match direction {

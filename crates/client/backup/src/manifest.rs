@@ -243,7 +243,7 @@ impl Manifest {
             [] => format!("cluster {}", self.cluster_id()),
             urls => urls.join(","),
         };
-        writer.escape_debug().to_string()
+        go::escape(&writer)
     }
 
     /// Returns the information that identifies the cluster and the member that the backup was read
@@ -283,7 +283,7 @@ impl Manifest {
     pub fn describe_kind(&self) -> String {
         match &*self.extension.reason {
             "" => self.kind.to_string(),
-            reason => format!("full ({})", reason.escape_debug()),
+            reason => format!("full ({})", go::escape(reason)),
         }
     }
 

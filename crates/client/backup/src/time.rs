@@ -4,7 +4,7 @@
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::rfc2822;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 /// A point in the past, as given in a command-line flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ const FORMAT_HINT: &str =
 impl PastTime {
     /// Parses `text`. If it has no date or no time zone, those of `now` are used. The error is the
     /// rest of a sentence that starts with the text, such as "is not a time like ...".
-    pub fn parse(text: &str, now: &Zoned) -> Result<Self, &'static str> {
+    pub fn parse(text: &str, now: &ZonedDateTime) -> Result<Self, &'static str> {
         let text = text.trim().trim_end_matches(',').replace('\u{202f}', " ");
         // Reject a bare number. It is probably a revision, although `1200` is also ISO 8601 for
         // noon.
@@ -45,7 +45,7 @@ impl PastTime {
 
     /// Parses the time to restore to. Rejects a time without a date if it is still in the future.
     /// Otherwise `23:50`, typed shortly after midnight, would select the newest backup.
-    pub fn parse_past(text: &str, now: &Zoned) -> Result<Timestamp, &'static str> {
+    pub fn parse_past(text: &str, now: &ZonedDateTime) -> Result<Timestamp, &'static str> {
         let time = Self::parse(text, now)?.resolve(now.timestamp());
         if time > now.timestamp() && Self::is_relative(text) {
             return Err("is in the future; add the date, or put `yesterday` before it");
@@ -57,7 +57,7 @@ impl PastTime {
     #[must_use]
     pub fn is_relative(text: &str) -> bool {
         let resolve_at = |now: Timestamp| {
-            Self::parse(text, &now.to_zoned(TimeZone::UTC)).map(|it| it.resolve(now))
+            Self::parse(text, &now.to_zoned_datetime(TimeZone::UTC)).map(|it| it.resolve(now))
         };
         resolve_at(Timestamp::UNIX_EPOCH)
             != resolve_at(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(400 * 24))
@@ -82,7 +82,7 @@ fn parse_absolute(text: &str) -> Option<Timestamp> {
 
 /// Parses the output of `date` and `systemctl`. A zone abbreviation such as `CST` is ambiguous, so
 /// only `UTC` and that of the local zone are accepted.
-fn parse_tool_output(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn parse_tool_output(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let words = Vec::from_iter(text.split_whitespace());
     let (format, local, zone_name) = match words[..] {
         [_, month, day, time_of_day, zone_name, year] => {
@@ -99,7 +99,7 @@ fn parse_tool_output(text: &str, now: &Zoned) -> Option<Timestamp> {
 }
 
 /// Splits off a trailing time zone: `[Europe/Berlin]`, `+01:00`, Go's `+0100 CET`, `UTC` or `Z`.
-fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'static str> {
+fn split_zone<'a>(text: &'a str, now: &ZonedDateTime) -> Result<(&'a str, TimeZone), &'static str> {
     if let Some((local, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
         return Ok((local, jiff::tz::db().get(name).map_err(|_| "names an unknown time zone")?));
     }
@@ -153,7 +153,7 @@ mod tests {
         let zone =
             TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("the time zone string is valid");
         let now = MORNING + SignedDuration::from_mins(10);
-        PastTime::parse(text, &now.to_zoned(zone)).map(|time| time.resolve(now))
+        PastTime::parse(text, &now.to_zoned_datetime(zone)).map(|time| time.resolve(now))
     }
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn only_a_time_with_a_date_may_be_in_the_future() {
-        let now = MORNING.to_zoned(TimeZone::UTC);
+        let now = MORNING.to_zoned_datetime(TimeZone::UTC);
         let texts = ["10m", "23:50", "Jan 30 23:50:00", "2999-01-01 23:50"];
         assert_eq!(texts.map(PastTime::is_relative), [true, true, true, false]);
         assert_eq!(

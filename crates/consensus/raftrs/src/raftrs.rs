@@ -428,8 +428,7 @@ impl Raftrs {
         let delay_ns = self.now.since(self.timer.heartbeat_at).as_nanos();
         let missed_ticks = delay_ns / self.config.heartbeat.as_nanos();
         let raft = &mut self.raw.raft;
-        let missed_ticks = usize::try_from(missed_ticks)
-            .map_or(raft.election_timeout(), |missed_ticks| missed_ticks);
+        let missed_ticks = usize::try_from(missed_ticks).unwrap_or(raft.election_timeout());
         raft.election_elapsed += missed_ticks.min(raft.election_timeout());
         self.timer.heartbeat_at = self.now + self.config.heartbeat;
         self.raw.tick();

@@ -66,8 +66,8 @@ pub(crate) fn encode(store: &Store) -> [u8; 32] {
 fn encode_revisions(store: &Store) -> [u8; 24] {
     let mut encoded = [0; 24];
     let revisions = [store.revision, store.compacted, store.finished];
-    for (slot, revision) in encoded.chunks_exact_mut(8).zip(revisions) {
-        slot.copy_from_slice(&revision.0.to_be_bytes());
+    for (slot, revision) in encoded.as_chunks_mut().0.iter_mut().zip(revisions) {
+        *slot = revision.0.to_be_bytes();
     }
     encoded
 }

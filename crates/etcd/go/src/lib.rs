@@ -25,7 +25,7 @@ pub use self::input::{read_input, read_input_to_string};
 pub use self::number::{
     NumberBase, NumberError, format_size, hex16, parse_bool, parse_int, parse_uint, parse_uint32,
 };
-pub use self::quote::{escape_all, quote, quote_each, unquote};
+pub use self::quote::{escape, escape_all, quote, quote_each, unquote};
 pub use self::size::parse_size;
 pub use self::system::os_error_message;
 pub use self::time::log_time;

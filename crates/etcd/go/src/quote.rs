@@ -1,6 +1,8 @@
 //! Quotes and unquotes strings like Go's `strconv` package and `%q` verb. Go strings are arbitrary
 //! bytes, so these functions take byte slices.
 
+use unicode_properties::{GeneralCategoryGroup as Category, UnicodeGeneralCategory};
+
 /// Formats a string in double quotes, and escapes non-printable characters.
 #[must_use]
 pub fn quote(bytes: &[u8]) -> String {
@@ -58,14 +60,25 @@ fn push_escaped(quoted: &mut String, character: char) {
 
 /// Returns whether a non-ASCII character is printable in Go: a letter, mark, number, punctuation or
 /// symbol.
-///
-/// This relies on Rust's `escape_debug`, which escapes exactly the other characters. It also
-/// escapes a combining mark at the start of a string, so this function puts a letter before the
-/// character.
 fn is_printable(character: char) -> bool {
-    let mut text = [b'x'; 5];
-    let length = 1 + character.encode_utf8(&mut text[1..]).len();
-    str::from_utf8(&text[..length]).is_ok_and(|text| text.escape_debug().count() == 2)
+    !matches!(character.general_category_group(), Category::Separator | Category::Other)
+}
+
+/// Escapes control and invisible characters in a user's text, for a message or a table.
+///
+/// Unlike [`str::escape_debug`], it keeps a combining mark that follows another character, because
+/// scripts such as Devanagari and Thai are unreadable without them.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (position, character) in text.char_indices() {
+        if position > 0 && character.general_category_group() == Category::Mark {
+            escaped.push(character);
+        } else {
+            escaped.extend(character.escape_debug());
+        }
+    }
+    escaped
 }
 
 /// Formats a list of quoted strings, as `%q` formats a slice.

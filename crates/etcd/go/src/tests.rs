@@ -3,9 +3,15 @@
 use std::time::Duration;
 
 use super::{
-    NumberBase, format_duration, format_size, hex16, parse_bool, parse_duration, parse_int,
+    NumberBase, escape, format_duration, format_size, hex16, parse_bool, parse_duration, parse_int,
     parse_nanoseconds, parse_uint, parse_uint32, quote, quote_each, unquote,
 };
+
+#[test]
+fn escaping_keeps_the_combining_marks_of_words() {
+    assert_eq!(escape("हिन्दी ที่ e\u{301}"), "हिन्दी ที่ e\u{301}");
+    assert_eq!(escape("\u{301}a\n\x1b\u{202e}\""), r#"\u{301}a\n\u{1b}\u{202e}\""#);
+}
 
 #[test]
 fn string_quoting_matches_go() {

@@ -11,7 +11,7 @@ pub fn log_time(time: Timestamp, digits: usize) -> String {
 }
 
 fn format_in_zone(time: Timestamp, digits: usize, zone: TimeZone) -> String {
-    let time = time.to_zoned(zone);
+    let time = time.to_zoned_datetime(zone);
     let offset =
         if time.offset().is_zero() { "Z".to_owned() } else { time.strftime("%z").to_string() };
     format!("{:.digits$}{offset}", time.datetime())

@@ -12,7 +12,7 @@ use rcgen::{
 };
 use serde::{Deserialize, Serialize};
 use tls::ParsedCertificate;
-use x509_cert::der::asn1::BitString;
+use x509_cert::der::asn1::{Any, BitString};
 use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::{self, SubjectKeyIdentifier};
 use x509_cert::name::Name;
@@ -145,11 +145,11 @@ impl CertificateAuthority {
             return reject("the authority's key does not match its certificate");
         }
         let ca_certificate = parse_single(&bundle::first(&ca.certificate))?;
-        if !matches!(ca_certificate.get::<pkix::BasicConstraints>(), Ok(Some((_, cert))) if cert.ca)
-        {
+        let constraints = ca_certificate.get_extension::<pkix::BasicConstraints>();
+        if !matches!(constraints, Ok(Some((_, constraints))) if constraints.ca) {
             return reject("the authority's certificate may not sign others: it lacks CA:TRUE");
         }
-        if ca_certificate.validity.not_after.to_system_time() < SystemTime::now() {
+        if ca_certificate.validity().not_after.to_system_time() < SystemTime::now() {
             return reject("the authority's certificate has expired");
         }
         // Sign a test certificate, to check that the CA is usable.
@@ -163,7 +163,7 @@ impl CertificateAuthority {
     /// Returns the SHA-256 of a certificate's public key. The PEM text must contain exactly one
     /// certificate.
     pub fn fingerprint(certificate: &str) -> Result<String, Error> {
-        let key = parse_single(certificate)?.subject_public_key_info.to_der();
+        let key = parse_single(certificate)?.subject_public_key_info().to_der();
         key.map(hash).map_err(|error| Error(error.to_string()))
     }
 
@@ -195,13 +195,13 @@ impl CertificateAuthority {
         let (ca_certificate, mut issuer) =
             (parse_single(&bundle::first(&self.certificate))?, CertificateParams::default());
 
-        if let Ok(Some((_, SubjectKeyIdentifier(id)))) = ca_certificate.get() {
-            issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes());
+        if let Ok(Some((_, SubjectKeyIdentifier(id)))) = ca_certificate.get_extension() {
+            issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes().into());
             params.use_authority_key_identifier_extension = true;
         }
         let issuer = Issuer::new(issuer, self.key()?);
         let draft = params.signed_by(&P256PublicKey(public_key), &issuer)?;
-        let signed = with_issuer_name(draft.der(), ca_certificate.subject, issuer.key())?;
+        let signed = with_issuer_name(draft.der(), ca_certificate.subject(), issuer.key())?;
         let chain = bundle::parse(&self.certificate);
         let verified = ParsedCertificate::from_der(&signed)
             .and_then(|cert| cert.verify(&chain, spec.hosts.first().copied()).map(|()| cert))
@@ -269,18 +269,28 @@ fn parse_single(text: &str) -> Result<TbsCertificate, Error> {
     let block = block.filter(|block| tls::has_valid_lengths(block.contents()));
     let certificate = block.and_then(|block| Certificate::from_der(block.contents()).ok());
     let reason = "the authority's certificate is malformed";
-    Ok(certificate.ok_or_else(|| Error(reason.to_owned()))?.tbs_certificate)
+    Ok(certificate.ok_or_else(|| Error(reason.to_owned()))?.tbs_certificate().clone())
 }
 
 /// Re-signs a certificate with its issuer's exact name. Go compares names byte by byte, and rcgen
 /// cannot express every name, such as Active Directory's `DC=com,DC=corp`.
-fn with_issuer_name(der: &[u8], name: Name, key: &KeyPair) -> Result<Vec<u8>, Error> {
+fn with_issuer_name(der: &[u8], name: &Name, key: &KeyPair) -> Result<Vec<u8>, Error> {
+    /// The issuer follows the version, the serial number and the signature algorithm.
+    const ISSUER_FIELD: usize = 3;
+
     let malformed = |error| Error(format!("cannot encode a certificate: {error}"));
-    let mut certificate = Certificate::from_der(der).map_err(malformed)?;
-    certificate.tbs_certificate.issuer = name;
-    let signature = key.sign(&certificate.tbs_certificate.to_der().map_err(malformed)?)?;
-    certificate.signature = BitString::from_bytes(&signature).map_err(malformed)?;
-    certificate.to_der().map_err(malformed)
+    // `Certificate` is read-only, so edit the elements of its DER sequences.
+    let certificate = Certificate::from_der(der).map_err(malformed)?;
+    let draft = certificate.tbs_certificate().to_der().map_err(malformed)?;
+    let mut fields = Vec::<Any>::from_der(&draft).map_err(malformed)?;
+    fields[ISSUER_FIELD] = Any::encode_from(name).map_err(malformed)?;
+    let signature = key.sign(&fields.to_der().map_err(malformed)?)?;
+    let encode = || {
+        let algorithm = Any::encode_from(certificate.signature_algorithm())?;
+        let signature = Any::encode_from(&BitString::from_bytes(&signature)?)?;
+        [Any::encode_from(&fields)?, algorithm, signature].to_der()
+    };
+    encode().map_err(malformed)
 }
 
 #[cfg(test)]

@@ -54,10 +54,10 @@ pub enum LookupError {
     #[error(transparent)]
     InvalidName(simple_dns::SimpleDnsError),
     /// This name has no records.
-    #[error("lookup {}: no such host", .0.escape_debug())]
+    #[error("lookup {}: no such host", go::escape(.0))]
     NotFound(String),
     /// No server responded to the query for this name.
-    #[error("lookup {} on {}", .0.escape_debug(), .1)]
+    #[error("lookup {} on {}", go::escape(.0), .1)]
     Failed(String, ServerFailure),
     /// No server responded to a reverse query.
     #[error(transparent)]
@@ -189,8 +189,12 @@ impl DnsResolver {
             CLASS::IN.into(),
             false,
         ));
-        *query.opt_mut() =
-            Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0 });
+        *query.opt_mut() = Some(OPT {
+            opt_codes: Vec::new(),
+            udp_packet_size: DATAGRAM_BYTES_MAX,
+            version: 0,
+            flags: 0,
+        });
         let mut response = self.exchange(server, &query)?;
         // A server without EDNS0 rejects the query, so retry without the OPT record.
         if matches!(header_buffer::rcode(&response), Ok(RCODE::FormatError | RCODE::NotImplemented))

@@ -112,6 +112,7 @@ impl Acceptor {
     ///
     /// Returns an error if the client's certificate is rejected, or if the handshake fails or times
     /// out.
+    #[expect(clippy::result_large_err, reason = "the signature is released")]
     pub async fn accept<S>(
         &self,
         stream: S,

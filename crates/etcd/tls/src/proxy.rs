@@ -47,8 +47,8 @@ impl ProxyRules {
         if no_proxy.contains(&"*") {
             return None;
         }
-        let matcher = Matcher::builder().https(self.proxy.clone()).no(no_proxy.join(",")).build();
-        matcher.intercept(&tunnel_uri(host, port)?)
+        let matcher = Matcher::builder().https(self.proxy.clone()).no(no_proxy.join(","));
+        matcher.build_lossy().intercept(&tunnel_uri(host, port)?)
     }
 }
 

@@ -166,7 +166,7 @@ pub(crate) fn parse_crl(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>
     if !has_valid_lengths(&der) {
         return Err(Error::content(file, "x509: malformed crl: it is not valid DER"));
     }
-    let list = CertificateList::from_der(&der)
+    let list: CertificateList = CertificateList::from_der(&der)
         .map_err(|error| Error::content(file, format!("x509: malformed crl: {error}")))?;
     let entries = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
     let serials =

@@ -105,7 +105,7 @@ fn is_valid_for(names: &Names, host: &str) -> bool {
 /// 5929, section 4.1). Returns `None` unless the signature is RSA or ECDSA with SHA-2.
 fn server_end_point_hash(der: &[u8]) -> Option<Vec<u8>> {
     tls::has_valid_lengths(der).then_some(())?;
-    let signature = Certificate::from_der(der).ok()?.signature_algorithm.oid.to_string();
+    let signature = Certificate::from_der(der).ok()?.signature_algorithm().oid.to_string();
     let algorithm = match signature.as_str() {
         "1.2.840.113549.1.1.11" | "1.2.840.10045.4.3.2" => &SHA256,
         "1.2.840.113549.1.1.12" | "1.2.840.10045.4.3.3" => &SHA384,

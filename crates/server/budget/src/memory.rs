@@ -515,7 +515,7 @@ impl BudgetState {
                 pool != GrantPool::Unreserved || used == 0 || used + bytes <= unreserved_max;
             (is_within_cap && self.fits(pool, used + bytes)).then_some(used + bytes)
         };
-        self.pools[pool as usize].fetch_update(SeqCst, SeqCst, add).is_ok()
+        self.pools[pool as usize].try_update(SeqCst, SeqCst, add).is_ok()
     }
 
     /// Returns whether a pool may grow to `bytes`. Threads that take from different pools

@@ -89,7 +89,7 @@ impl DataDir {
             "cannot repair {}: the other members have another history ({}); replace this member, \
              or restore the others and remove {}",
             self.engine.display(),
-            reason.escape_debug(),
+            go::escape(&reason),
             marker.display()
         )))
     }

@@ -178,8 +178,8 @@ impl KeyPairAlgorithm {
         // before it reads the element.
         let certificate =
             Certificate::from_der(if tls::has_valid_lengths(der) { der } else { &[] });
-        let certificate_key =
-            certificate.and_then(|parsed| parsed.tbs_certificate.subject_public_key_info.to_der());
+        let certificate_key = certificate
+            .and_then(|parsed| parsed.tbs_certificate().subject_public_key_info().to_der());
         let der = certificate_key.as_deref().unwrap_or(der);
         match self {
             Self::Rsa { verification: parameters, .. } => {

@@ -45,7 +45,6 @@ const EXIT_PANIC: u8 = 2;
 /// With `--auto-repair` or `--consensus=journal`, a damaged storage engine makes the process
 /// re-execute its own binary. With `--consensus=journal`, a member that the leader has removed as
 /// unresponsive restarts with a new ID.
-#[must_use]
 pub fn run(
     arguments: impl IntoIterator<Item = String>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -54,7 +53,6 @@ pub fn run(
 }
 
 /// Like [`run()`], but the member uses the components and routes of `assembly`.
-#[must_use]
 pub fn run_of(
     assembly: Assembly,
     arguments: impl IntoIterator<Item = String>,
@@ -98,7 +96,8 @@ pub fn run_of(
         }
         Err(Error::Config(error @ BadConfig::AdvertiseClientUrls)) => {
             let text = error.to_string();
-            reject_flags(&text);
+            // As in etcd, a log line follows the usage text, and determines the exit code.
+            let _ = reject_flags(&text);
             return fail_early(
                 LogLevel::Warn,
                 "advertise client URLs are not set",

@@ -20,7 +20,11 @@ pub use member::{
     CompactionSteps, Config, ConsensusPart, Conversion, Converted, DiagnosticsConfig, EnginePart,
     Error, Handle, HttpConfig, IncomingTunnels, JournalConfig, JournalConnector, JournalLocation,
     JournalPart, Keepalive, LeaseCheckpoints, LogPart, LogSite, Member, OpeningTunnel, Parts,
-    Passage, Progress, Scheme, Step, TracingConfig, TransportOptions, TransportPart, TransportSite,
-    Tunnel, Unrepaired, Url, Visiting, Visitors, raise_descriptors_max, run, run_of, tls,
+    Progress, Scheme, Step, TracingConfig, TransportOptions, TransportPart, TransportSite, Tunnel,
+    Unrepaired, Url, raise_descriptors_max, run, run_of, tls,
 };
 pub use profile::ProfiledAllocator;
+
+// Released aliases, kept for compatibility.
+#[cfg_attr(not(semver_check), doc(hidden))]
+pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

@@ -23,5 +23,5 @@ pub use member::{
     member_tls_flags,
 };
 pub use process::{Process, output, succeed};
-pub use tools::{SUITE_TOOLS, installed, require_root, tools_dir};
+pub use tools::{SUITE_TOOLS, installed, profile_dir, require_root, tools_dir};
 pub use wait::{WAIT_MAX, eventually, soon, until, within};

@@ -15,6 +15,13 @@ pub fn tools_dir() -> PathBuf {
     env::var_os("ETCDD_TOOLS").map_or_else(|| home().join(".cache/etcdd-tools"), PathBuf::from)
 }
 
+/// Returns the directory of the binaries that Cargo built with this test, such as `target/debug`.
+pub fn profile_dir() -> PathBuf {
+    let test = env::current_exe().expect("a running test has a path");
+    let build = test.ancestors().find(|directory| directory.ends_with("build"));
+    build.and_then(|build| build.parent()).expect("tests are in target/<profile>/build").to_owned()
+}
+
 /// Resolves a path such as `etcd-3.5.1/bin/etcd` relative to [`tools_dir`].
 ///
 /// # Panics

@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 use parking_lot::Mutex;
-use rustix::fs::FallocateFlags;
 use rustix::io::{Errno, Result};
 
 use crate::device::{Device, IoCalls};
@@ -75,26 +75,17 @@ impl Filesystem for Fuse {
         &self,
         request: &Request,
         inode: INodeNo,
-        mode: Option<u32>,
-        user: Option<u32>,
-        group: Option<u32>,
-        length: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         _: bool,
         reply: ReplyAttr,
     ) {
         let change = move |device: &mut Device| {
             let node = device.tree.node(inode.0)?;
-            node.mode = mode.unwrap_or(node.mode);
-            (node.user, node.group) = (user.unwrap_or(node.user), group.unwrap_or(node.group));
-            if let Some(length) = length {
+            node.mode = changes.mode.map_or(node.mode, |mode| mode.bits().into());
+            node.user = changes.uid.unwrap_or(node.user);
+            node.group = changes.gid.unwrap_or(node.group);
+            if let Some(length) = changes.size {
                 device.tree.file_mut(inode.0)?.set_length(length);
             }
             attributes(inode.0, device)
@@ -107,13 +98,16 @@ impl Filesystem for Fuse {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let (name, node) =
-            ((parent.0, name.to_owned()), Node::new(None, mode, owner.uid, owner.gid));
+        let (name, node) = (
+            (parent.0, name.to_owned()),
+            Node::new(None, mode.bits().into(), owner.uid, owner.gid),
+        );
         let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
         serve!(self, Writes, request, reply, create, |new| reply_entry(reply, &new));
     }
@@ -123,16 +117,19 @@ impl Filesystem for Fuse {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
         _: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let name = (parent.0, name.to_owned());
-        let node =
-            Node { handles: 1, ..Node::new(Some(Arc::default()), mode, owner.uid, owner.gid) };
+        let node = Node {
+            handles: 1,
+            ..Node::new(Some(Arc::default()), mode.bits().into(), owner.uid, owner.gid)
+        };
         let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
         serve!(self, Writes, request, reply, create, |new| {
             reply.created(&CACHE_TTL, &new, Generation(0), FileHandle(0), FopenFlags::empty());
@@ -244,12 +241,12 @@ impl Filesystem for Fuse {
         _: FileHandle,
         offset: u64,
         bytes: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let (end, mode) = (offset + bytes, FallocateFlags::from_bits_retain(mode.cast_unsigned()));
+        let end = offset + bytes;
         let allocate = move |device: &mut Device| {
-            if !FallocateFlags::KEEP_SIZE.contains(mode) {
+            if !FallocateFlags::FALLOC_FL_KEEP_SIZE.contains(mode) {
                 return Err(Errno::OPNOTSUPP);
             }
             device.check_space(end.saturating_sub(device.tree.file(inode.0)?.used_bytes()))?;
@@ -279,7 +276,7 @@ impl Filesystem for Fuse {
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let (listings, handle) = (Arc::clone(&self.listings), request.unique().0);
+        let (listings, handle) = (Arc::clone(&self.listings), request.request_id().0);
         let open = move |device: &mut Device| {
             device.tree.node(inode.0)?.handles += 1;
             let entries = device.tree.names.entries(inode.0);

@@ -303,7 +303,7 @@ impl ResourceLoad {
 
     /// Watches all objects, and resumes at the next member whenever the stream breaks.
     async fn watch(self: Arc<Self>, watcher: usize) {
-        for position in watcher.. {
+        for position in watcher..=usize::MAX {
             // Errors are expected, because members are stopped on purpose. `finish` detects a
             // watcher that cannot resume.
             drop(self.watch_on_channel(self.channel(position), watcher).await);

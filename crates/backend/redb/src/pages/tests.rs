@@ -55,7 +55,7 @@ fn a_bit_flip_anywhere_in_a_page_is_detected() {
         let pages = open(&file).expect("the header is whole");
         let mut out = vec![0; PAGE_BYTES];
         let error = pages.read(3 * PAGE_BYTES as u64, &mut out).expect_err("it is damaged");
-        assert_eq!(error.kind(), ErrorKind::InvalidData);
+        assert!(matches!(error, BackendError::Io(error) if error.kind() == ErrorKind::InvalidData));
         pages.read(2 * PAGE_BYTES as u64, &mut out).expect("the previous page is valid");
     }
 }

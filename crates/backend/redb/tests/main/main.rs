@@ -12,6 +12,32 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(RedbBackend::open(directory, SMALL)?))
 }
 
+/// The releases up to 0.1.4 wrote their files with `redb` 4.
+mod old_files {
+    use flate2::read::GzDecoder;
+    use home::testing::{assert_records_exist, put};
+
+    use crate::open_small;
+
+    /// Two directories with 20 synced records: one after a clean shutdown, and one after a crash.
+    const FIXTURE: &[u8] = include_bytes!("../fixtures/redb-4.tar.gz");
+
+    #[test]
+    fn a_file_of_redb_4_opens_and_accepts_writes() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        tar::Archive::new(GzDecoder::new(FIXTURE)).unpack(root.path()).expect("a valid archive");
+        for name in ["closed", "crashed"] {
+            let directory = root.path().join(name);
+            let engine = open_small(&directory).expect(name);
+            assert_records_exist(&*engine, 20);
+            put(&*engine, 20..40);
+            engine.sync().expect("the sync succeeds");
+            drop(engine);
+            assert_records_exist(&*open_small(&directory).expect(name), 40);
+        }
+    }
+}
+
 /// Faults name the corrupt file, and a replaced database stays on disk while views read it.
 mod directories {
     use std::fs;

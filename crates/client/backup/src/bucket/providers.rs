@@ -103,7 +103,7 @@ impl BucketOptions {
         let mut proxy =
             self.first_header_safe(&["HTTPS_PROXY", "https_proxy"])?.unwrap_or_default();
         let no_proxy = self.unchecked("NO_PROXY").or(self.unchecked("no_proxy")).unwrap_or("");
-        let matcher = |proxy, no_proxy| Matcher::builder().https(proxy).no(no_proxy).build();
+        let matcher = |proxy, no_proxy| Matcher::builder().https(proxy).no(no_proxy).build_lossy();
         // `Matcher` silently ignores a proxy that it cannot parse, so check for that.
         let parsed = matcher(proxy, "").intercept(&Uri::from_static("https://any"));
         let is_http = parsed.is_some_and(|it| parse_url(&it.uri().to_string()).is_some());

@@ -210,7 +210,7 @@ fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED);
     let texts = [code, message].into_iter().filter(|text| !text.is_empty());
     let description = texts.fold(status.to_string(), |description, text| {
-        format!("{description}: {}", text.escape_debug())
+        format!("{description}: {}", go::escape(text))
     });
     let failure = HttpFailure { status: Some(status), code: code.to_owned(), message: description };
     Err(HttpError::new(if is_retryable { RETRYABLE } else { FATAL }, failure))

@@ -161,7 +161,7 @@ fn check_health(members: &[MemberFacts]) -> Vec<MigrationFinding> {
             findings.push(problem(format!(
                 "{name} does not answer at its client URLs [{}]: start it, remove it, or add its \
                  address to --endpoints",
-                urls.escape_debug()
+                go::escape(&urls)
             )));
             continue;
         };
@@ -169,7 +169,7 @@ fn check_health(members: &[MemberFacts]) -> Vec<MigrationFinding> {
             findings.push(problem(format!("{name} answers clients, but not its peers")));
         }
         findings.extend(status.errors.iter().map(|error| {
-            let error = error.trim().escape_debug();
+            let error = go::escape(error.trim());
             problem(format!("{name} reports \"{error}\": mend that first"))
         }));
     }
@@ -189,7 +189,7 @@ fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
             findings.push(problem(format!(
                 "{} runs {}, and etcdd runs only beside etcd {} to {}",
                 member.display_name(),
-                member.software.to_string().escape_debug(),
+                go::escape(&member.software.to_string()),
                 format_version(COMPATIBLE_VERSIONS.start()),
                 format_version(COMPATIBLE_VERSIONS.end())
             )));

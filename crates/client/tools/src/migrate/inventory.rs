@@ -231,7 +231,7 @@ pub(super) fn is_out_of_service(connection: &RespondingEndpoint) -> bool {
 pub(super) fn display_name(id: u64, name: &str) -> String {
     match name {
         "" => format!("member {id:x}"),
-        name => format!("member {id:x} ({})", name.escape_debug()),
+        name => format!("member {id:x} ({})", go::escape(name)),
     }
 }
 

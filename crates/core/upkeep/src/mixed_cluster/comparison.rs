@@ -245,7 +245,7 @@ impl PeerComparisons {
                 "found data inconsistency with peers; see `etcdctl migrate status`"
             );
         } else if skipped.is_empty() {
-            self.verified_index = Some(*index).filter(|_| self.speedup <= 1);
+            self.verified_index = (self.speedup <= 1).then_some(*index);
             if !self.waiters.is_empty() {
                 info!(
                     "local-member-id" = %io.node,

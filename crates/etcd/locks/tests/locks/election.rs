@@ -112,7 +112,7 @@ async fn compete(store: MemoryKeyspace, candidate: i64) {
 /// Observes the election forever. The first 50 calls are randomly canceled.
 async fn observe_forever(store: MemoryKeyspace, seen: Arc<Mutex<Vec<KeyValue>>>) {
     let mut observer = observe(&store, NAME);
-    for call in 0.. {
+    for call in 0..=u64::MAX {
         let poll_budget = store.random_below(30);
         let next = observer.next();
         let next = if call < 50 { cancel_after(poll_budget, next).await } else { Some(next.await) };

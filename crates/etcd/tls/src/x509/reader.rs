@@ -1,6 +1,6 @@
 //! A minimal DER parser that reads one tag-length-value element at a time.
 
-use x509_cert::der::{AnyRef, Decode, Reader as _, SliceReader, Tagged};
+use x509_cert::der::{AnyRef, Decode, Reader as _, SliceReader};
 
 use super::error::CertificateSyntaxError::{self, Malformed};
 
@@ -11,6 +11,9 @@ pub(super) const OCTET_STRING: u8 = 0x04;
 pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(super) const SET: u8 = 0x31;
+
+/// The bits that are all set in the first byte of a multi-byte tag.
+const LONG_TAG: u8 = 0x1f;
 
 /// The complete encoding of an ASN.1 NULL.
 pub(super) const NULL: &[u8] = &[0x05, 0];
@@ -54,10 +57,12 @@ impl<'a> DerReader<'a> {
 
     /// Reads the next element. Returns `None` if it is missing or malformed.
     pub(super) fn read_any(&mut self) -> Option<DerElement<'a>> {
+        // Go rejects tags of more than one byte.
+        let tag = *self.0.first().filter(|tag| *tag & LONG_TAG != LONG_TAG)?;
         let encoded = SliceReader::new(self.0).ok()?.tlv_bytes().ok()?;
         let element = AnyRef::from_der(encoded).ok()?;
         self.0 = &self.0[encoded.len()..];
-        Some(DerElement { tag: element.tag().octet(), content: element.value(), encoded })
+        Some(DerElement { tag, content: element.value(), encoded })
     }
 
     /// Reads the next element, if it has this tag.

@@ -15,7 +15,7 @@ use backup::{BackupSelection, Manifest, PastTime, RestoreOptions, RestoreOutcome
 use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::SnapshotRestore;
 use datadir::{ChosenStores, Parts, StateCopy};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use recovery::ForkCause;
 use state::Member;
 use tokio::sync::watch;
@@ -59,7 +59,7 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
     // Check only the syntax of the restore time, and not that it is in the past. The flag may be
     // left over from an earlier restore. If it holds a time of day, the member must still be able
     // to start at an earlier hour.
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let parse = |text: &str| PastTime::parse(text, &now).map(|_| now.timestamp());
     parse_restore_point(&config.restore, parse).map(drop)
 }
@@ -70,7 +70,7 @@ pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
 ///
 /// Returns an error if the flags are malformed, or contradict each other.
 pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, BackupTaskError> {
-    parse_restore_point(config, |text| PastTime::parse_past(text, &Zoned::now()))
+    parse_restore_point(config, |text| PastTime::parse_past(text, &ZonedDateTime::now()))
 }
 
 fn parse_restore_point(

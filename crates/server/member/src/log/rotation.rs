@@ -116,7 +116,10 @@ fn compressed_name(path: &Path) -> PathBuf {
 fn rotated_name(path: &Path, is_local_time: bool, now: Timestamp) -> PathBuf {
     let zone = if is_local_time { TimeZone::system() } else { TimeZone::UTC };
     let (prefix, suffix) = name_affixes(path);
-    path.with_file_name(format!("{prefix}{}{suffix}", now.to_zoned(zone).strftime(TIME_FORMAT)))
+    path.with_file_name(format!(
+        "{prefix}{}{suffix}",
+        now.to_zoned_datetime(zone).strftime(TIME_FORMAT)
+    ))
 }
 
 /// Returns the parent directory of a file, or `.` for a bare file name.
@@ -174,7 +177,7 @@ impl RotatedFiles {
         }
         files.sort_unstable_by(|a, b| b.cmp(a));
         let oldest = self.age_max.and_then(|age| now.checked_sub(age).ok());
-        let oldest = oldest.map(|oldest| oldest.to_zoned(TimeZone::UTC).datetime());
+        let oldest = oldest.map(|oldest| oldest.to_zoned_datetime(TimeZone::UTC).datetime());
         // After an interrupted compression, a file exists both compressed and uncompressed. Count
         // it once.
         let (mut count, mut previous) = (0, None);

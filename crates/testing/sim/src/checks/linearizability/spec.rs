@@ -431,7 +431,7 @@ where
     }
     let records: Vec<KeyValue> = response.kvs.iter().map(decode).collect();
     let can_appear = |record: &KeyValue| {
-        let value = Some(&record.value).filter(|_| !request.keys_only);
+        let value = (!request.keys_only).then_some(&record.value);
         state.matches_record(request, record)
             || remaining().any(|one| one.may_put(&record.key, value))
     };
