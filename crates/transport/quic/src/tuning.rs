@@ -44,17 +44,20 @@ const DATAGRAM_BYTES_MAX: u16 = 8_952;
 /// acknowledged any (RFC 9002, 7.2).
 const FIRST_FLIGHT_BYTES_MAX: u64 = 14_720;
 
-/// The datagram size that every path must support, and the size of a handshake's first datagram.
+/// The datagram size that every path must support, and the size of a handshake's first datagrams.
 const DATAGRAM_BYTES_MIN: u64 = 1_200;
+
+/// The size of the client's first handshake message. Its post-quantum key needs a second datagram.
+const CLIENT_HELLO_BYTES: u64 = 2 * DATAGRAM_BYTES_MIN;
 
 /// The size of the first MTU probe. `quinn` tries the midpoint between the two limits, and sends
 /// the probe in addition to the congestion window.
 const FIRST_PROBE_BYTES: u64 = (DATAGRAM_BYTES_MIN + DATAGRAM_BYTES_MAX as u64) / 2;
 
 /// The initial congestion window. It is smaller than the first flight limit for two reasons. The
-/// MTU probe is sent in addition to the window. And the window grows by one datagram before any
-/// data is sent, because the peer acknowledges the handshake's first datagram.
-const INITIAL_WINDOW_BYTES: u64 = FIRST_FLIGHT_BYTES_MAX - FIRST_PROBE_BYTES - DATAGRAM_BYTES_MIN;
+/// MTU probe is sent in addition to the window. And the window grows before any data is sent,
+/// because the peer acknowledges the first handshake message.
+const INITIAL_WINDOW_BYTES: u64 = FIRST_FLIGHT_BYTES_MAX - FIRST_PROBE_BYTES - CLIENT_HELLO_BYTES;
 
 /// How many out-of-order handshake bytes may be buffered while a lost packet is retransmitted. If
 /// the certificates exceed this size, a lost packet can fail the handshake. The value matches the
