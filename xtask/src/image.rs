@@ -151,7 +151,7 @@ fn populate_root(root: &Path, binaries: &BuiltBinaries) -> Result<(), String> {
         write(&root.join(path), text)?;
         set_mode(&root.join(path), 0o644)?;
     }
-    copy(CA_BUNDLE, Path::new("/"), root, 0o644)?;
+    copy(&Path::new("/").join(CA_BUNDLE), &root.join(CA_BUNDLE), 0o644)?;
     let bin_dir = root.join("usr/local/bin");
     fs::create_dir_all(&bin_dir).map_err(|error| io_error("making", &bin_dir, &error))?;
     for (_, binary) in BINARIES {
@@ -159,21 +159,32 @@ fn populate_root(root: &Path, binaries: &BuiltBinaries) -> Result<(), String> {
         let target = bin_dir.join(name);
         binaries.copy_stripped(binary, &target, None)?;
         set_mode(&target, 0o755)?;
-        for library in binaries.libraries(binary)? {
-            copy(&library, &binaries.architecture.sysroot(), root, 0o755)?;
+        let libraries = binaries.libraries(binary)?;
+        for library in &libraries {
+            let source = binaries.architecture.sysroot().join(library);
+            copy(&source, &root.join(path_in_image(library, &libraries)), 0o755)?;
         }
     }
     // The commands that the binaries suggest in their output use the name `etcdd`.
     symlink("etcd", bin_dir.join("etcdd")).map_err(|error| io_error("linking in", &bin_dir, &error))
 }
 
-/// Copies the file at `path` under `from` to the same path under the image's root.
-fn copy(path: &str, from: &Path, root: &Path, mode: u32) -> Result<(), String> {
-    let (file, target) = (from.join(path), root.join(path));
-    let dir = target.parent().unwrap_or(root);
+/// Returns where one of a binary's `libraries` goes. The image has no `ld.so.cache`, so the dynamic
+/// linker would not find a library in a compiler's own directory. Each goes next to libc instead.
+fn path_in_image(library: &str, libraries: &[String]) -> PathBuf {
+    let name = library.rsplit('/').next().unwrap_or(library);
+    match libraries.iter().find(|other| other.ends_with("/libc.so.6")) {
+        // The binary has the absolute path of the dynamic linker.
+        Some(libc) if !name.starts_with("ld-") => Path::new(libc).with_file_name(name),
+        _ => library.into(),
+    }
+}
+
+fn copy(file: &Path, target: &Path, mode: u32) -> Result<(), String> {
+    let dir = target.parent().expect("the target is in the image's root");
     fs::create_dir_all(dir).map_err(|error| io_error("making", dir, &error))?;
-    fs::copy(&file, &target).map_err(|error| io_error("copying", &file, &error))?;
-    set_mode(&target, mode)
+    fs::copy(file, target).map_err(|error| io_error("copying", file, &error))?;
+    set_mode(target, mode)
 }
 
 /// Archives the contents of a directory.
@@ -214,8 +225,18 @@ fn set_mode(path: &Path, mode: u32) -> Result<(), String> {
 mod tests {
     use std::fs;
 
-    use super::{main_tag, split_repository, tag, tags};
+    use super::{main_tag, path_in_image, split_repository, tag, tags};
     use crate::build::workspace_root;
+
+    #[test]
+    fn a_library_of_the_compiler_goes_next_to_libc() {
+        let libraries = ["opt/cc/libgcc_s.so.1", "lib/x/libc.so.6", "lib64/ld-linux-x86-64.so.2"];
+        let paths = libraries.map(|library| path_in_image(library, &libraries.map(String::from)));
+        assert_eq!(
+            paths,
+            ["lib/x/libgcc_s.so.1", libraries[1], libraries[2]].map(std::path::Path::new)
+        );
+    }
 
     #[test]
     fn the_image_has_the_name_that_kubeadm_uses() {
