@@ -244,7 +244,7 @@ impl BoltDatabase {
     }
 }
 
-/// Writes and syncs a database file. `fill` must wrap its own read errors in [`io::Error::other`].
+/// Writes and syncs a database file. `fill` must wrap its own read errors in `io::Error::other`.
 pub(super) fn write(
     path: &Path,
     fill: impl FnOnce(&mut BoltWriter<BufWriter<&File>>) -> io::Result<()>,
