@@ -29,7 +29,7 @@ const COMPONENTS: &[&str] = &[
     "with_raftrs",
     "optional_engines",
     "engine_in_memory",
-    "google_and_azure",
+    "_azure_",
 ];
 
 /// Black-box tests with third-party software.

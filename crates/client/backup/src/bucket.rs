@@ -173,12 +173,20 @@ impl Bucket {
         }
     }
 
+    /// Deletes an object. Succeeds if it does not exist.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
-        match self.client.objects.delete(&self.path(name)).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) if http_status(&error) == Some(StatusCode::NOT_FOUND) => Ok(()),
-            result => result.map_err(self.wrap_error("remove", name)),
-        }
+        let path = self.path(name);
+        let result = match self.client.objects.delete(&path).await {
+            // A server also responds with 404 if it lacks the endpoint, such as Azure's for batch
+            // requests. Check that the object is really absent.
+            Err(error) if is_not_found(&error) => match self.client.objects.head(&path).await {
+                Err(head_error) if is_not_found(&head_error) => Ok(()),
+                Err(head_error) => Err(head_error),
+                Ok(_) => Err(error),
+            },
+            result => result,
+        };
+        result.map_err(self.wrap_error("remove", name))
     }
 
     /// Appends an object to `file`. `length` is the expected size, which bounds the download.
@@ -277,6 +285,11 @@ fn http_status(error: &object_store::Error) -> Option<StatusCode> {
 
 fn error_message(error: &object_store::Error) -> String {
     HttpFailure::find_in(error).map_or_else(|| tls::innermost(error), HttpFailure::to_string)
+}
+
+fn is_not_found(error: &object_store::Error) -> bool {
+    matches!(error, object_store::Error::NotFound { .. })
+        || http_status(error) == Some(StatusCode::NOT_FOUND)
 }
 
 /// Returns whether a conditional write failed because the object exists. Besides 412, Azure

@@ -15,6 +15,7 @@ The line `mode <name>` changes all later requests:
   locked     uploads need a checksum, as in a bucket with Object Lock
   rejecting  `If-None-Match` is not implemented
   ignoring   `If-None-Match` has no effect
+  unbatched  Azure's batch endpoint does not exist
 """
 
 import base64
@@ -188,6 +189,8 @@ class Requests(BaseHTTPRequestHandler):
         if query.get("comp") == "list":
             return azure_listing(file, query["prefix"])
         if query.get("comp") == "batch":
+            if "unbatched" in modes:
+                return error(404, "NotFound")
             for name in re.findall(r"DELETE /(\S+)", body.decode()):
                 (ROOT / unquote(name)).unlink(missing_ok=True)
             self.extra["Content-Type"] = "multipart/mixed; boundary=b"

@@ -357,6 +357,19 @@ fn backups_work_with_google_and_azure_storage() {
 }
 
 #[test]
+fn pruning_fails_if_an_azure_server_has_no_batch_endpoint() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    fixture.target = "az://bucket/az".into();
+    fixture.save("first");
+    fixture.run("put k v");
+    fixture.backup("save --full");
+    instruct(&mut server, "mode unbatched");
+    fixture.check_fails("prune --keep=1", "could not remove");
+    assert_eq!(fixture.numbers(), [1, 2]);
+}
+
+#[test]
 fn backups_work_with_seaweedfs() {
     let weed = std::env::var_os("ETCDD_SEAWEEDFS");
     let weed = weed.unwrap_or_else(|| installed("seaweedfs/bin/weed").into());

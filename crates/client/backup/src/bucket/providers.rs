@@ -264,7 +264,7 @@ fn gcs_client(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient
 
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(bucket)
-        // A server without batch requests returns 404, which would count as an absent object.
+        // Not every server that imitates this API supports batch requests.
         .with_disable_bulk_delete(true)
         .with_client_options(client_options())
         .with_retry(RETRIES)
