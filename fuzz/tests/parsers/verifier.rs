@@ -1,4 +1,4 @@
-//! Compares the certificate verifier with Go's `crypto/x509`.
+//! Compares the certificate verifier with `crypto/x509` of the Go release that builds etcd 3.7.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -15,12 +15,6 @@ use crate::iterations;
 
 /// A seed outside the default range, whose certificate has an extra element after its version.
 const RARE_SEED: u64 = 3532;
-
-/// Go 1.27 rejects these certificates. etcd 3.7 is built with Go 1.26, which accepts them.
-const REJECTED_SINCE_GO_1_27: [&str; 2] = [
-    "x509: IP constraint contained IPv4-mapped IPv6 address",
-    "x509: SAN iPAddress contains IPv4-mapped IPv6 address",
-];
 
 #[test]
 fn no_chain_is_accepted_that_go_rejects() {
@@ -40,7 +34,6 @@ fn no_chain_is_accepted_that_go_rejects() {
                 assert_eq!(response["name"], name, "the users of seed {seed} differ");
                 accepted += 1;
             }
-            (Ok(_), Some(reason)) if REJECTED_SINCE_GO_1_27.contains(&reason) => {}
             (Ok(_), Some(reason)) => laxer.entry(reason.to_owned()).or_default().push(seed),
             (Err(reason), None) => stricter.entry(reason).or_default().push(seed),
             (Err(_), Some(_)) => {}

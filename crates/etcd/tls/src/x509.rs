@@ -18,7 +18,6 @@
 //!
 //! - Only Go accepts signatures by P-224 keys, dates before 1970, and some DER violations.
 //! - Only Go accepts some IP addresses that are in an excluded network of an unusual form.
-//! - Go 1.27 rejects IPv4-mapped IPv6 addresses in names and constraints. Go 1.26 accepts them.
 //! - Go rejects an unknown key type in the handshake, and not during verification.
 //! - Both give up after 100 signature checks, but they try the candidate issuers in different
 //!   orders.

@@ -184,3 +184,16 @@ fn is_minimal(bytes: &[u8]) -> bool {
         _ => true,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_of_more_than_one_byte_is_malformed() {
+        // The context-specific tags 30 and 31, each with one byte of content.
+        let longest = DerReader::new(&[0x9e, 1, 7]).read_any().expect("the tag has one byte");
+        assert_eq!((longest.tag, longest.content), (context_tag(30), &[7][..]));
+        assert!(DerReader::new(&[0x9f, 31, 1, 7]).read_any().is_none());
+    }
+}
