@@ -64,10 +64,10 @@ fn is_printable(character: char) -> bool {
     !matches!(character.general_category_group(), Category::Separator | Category::Other)
 }
 
-/// Escapes control and invisible characters in a user's text, for a message or a table.
+/// Escapes a user's text for a message or a table, in the syntax of [`str::escape_debug`].
 ///
-/// Unlike [`str::escape_debug`], it keeps a combining mark that follows another character, because
-/// scripts such as Devanagari and Thai are unreadable without them.
+/// Unlike that function, it keeps combining marks and variation selectors after the first
+/// character, because scripts such as Devanagari and Thai are unreadable without their marks.
 #[must_use]
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
