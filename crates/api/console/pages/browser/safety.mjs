@@ -36,6 +36,9 @@ export const logins = {
     await seeValue(page, "private");
     await page.reload();
     await seeValue(page, "private");
+    assert.deepEqual(session.unexpectedErrors(), []);
+    // Until the reload replaces it, the page may make calls, which now have no token.
+    session.expect(/status of 400.*\/console\/api\//);
     await click(page, "Log out");
     await button(page, "Log in").waitFor();
     assert.doesNotMatch(await page.content(), /private/);
