@@ -17,7 +17,7 @@ services:
     restart: unless-stopped
 
   member:
-    image: etcdd:3.7.5-5
+    image: etcdd:3.7.5-200
     command:
       - etcd
       - --consensus=journal

@@ -4,7 +4,7 @@ version: "3.4"
 
 services:
   etcd1: &member
-    image: etcdd:3.7.5-5
+    image: etcdd:3.7.5-200
     command:
       - etcdd
       - --autopilot

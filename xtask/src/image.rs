@@ -127,16 +127,18 @@ pub(crate) fn tag() -> Result<String, String> {
     Ok(format!("etcdd:{}", main_tag()?))
 }
 
-/// Returns the main tag: the etcd version that the image can replace, followed by etcdd's patch
-/// number. Tools such as kubeadm choose flags based on that etcd version.
+/// Returns the main tag: the etcd version that the image can replace, followed by etcdd's release as
+/// one rising number, such as 200 for 0.2.0. Tools such as kubeadm choose flags based on that etcd
+/// version.
 fn main_tag() -> Result<String, String> {
     let source = read(&workspace_root().join("crates/etcd/proto/src/version.rs"))?;
     let etcd =
         source.split_once("ETCD_VERSION: &str = \"").and_then(|(_, rest)| rest.split_once('"'));
     let (etcd, _) = etcd.ok_or("the crate proto names no version of etcd")?;
-    let number = VERSION.strip_prefix("0.1.");
-    let number =
-        number.ok_or_else(|| format!("{VERSION} could repeat the tag of a release 0.1"))?;
+    let number = VERSION.split('.').try_fold(0, |number, part| {
+        part.parse().ok().filter(|part| *part < 100).map(|part: u32| number * 100 + part)
+    });
+    let number = number.ok_or_else(|| format!("{VERSION} is not three numbers below 100"))?;
     Ok(format!("{etcd}-{number}"))
 }
 
@@ -260,10 +262,7 @@ mod tests {
     #[test]
     fn the_compose_file_and_the_chart_have_the_tag_of_this_release() {
         let tag = tag().expect("this version has a tag");
-        assert!(
-            tag.starts_with("etcdd:3.7.")
-                && tag.ends_with(concat!("-", env!("CARGO_PKG_VERSION_PATCH")))
-        );
+        assert!(tag.starts_with("etcdd:3.7."), "{tag}");
         let compose = fs::read_to_string(workspace_root().join("packaging/compose.yaml"));
         let compose = compose.expect("the compose file can be read");
         assert!(compose.contains(&format!("image: {tag}\n")), "{tag}");

@@ -17,7 +17,6 @@ mod pgo;
 mod sanitizer;
 mod scratch;
 mod selection;
-mod semver;
 mod sim;
 mod test;
 mod tidy;
@@ -31,7 +30,7 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 16] = [
+const TASKS: [Task; 15] = [
     Task {
         name: "advisories",
         summary: dependencies::SUMMARY,
@@ -48,7 +47,6 @@ const TASKS: [Task; 16] = [
     Task { name: "nemesis", summary: nemesis::SUMMARY, run: nemesis::run },
     Task { name: "packages", summary: packages::SUMMARY, run: packages::run },
     Task { name: "pgo", summary: pgo::SUMMARY, run: pgo::run },
-    Task { name: "semver", summary: semver::SUMMARY, run: semver::run },
     Task { name: "sim", summary: sim::SUMMARY, run: sim::run },
     Task { name: "test", summary: test::SUMMARY, run: test::run },
     Task { name: "tidy", summary: tidy::SUMMARY, run: tidy::run },

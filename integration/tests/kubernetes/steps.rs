@@ -17,7 +17,7 @@ pub(crate) const PKI: &str = "/etc/kubernetes/pki/etcd";
 pub(crate) const NODES: usize = 3;
 
 /// The tags of two releases of the etcdd image, and the name of an upstream etcd image.
-pub(crate) const TAG: &str = "3.7.5-5";
+pub(crate) const TAG: &str = "3.7.5-200";
 const NEXT_TAG: &str = "3.7.5-999";
 pub(crate) const ETCD_IMAGE: &str = "localhost/genuine/etcd:3.6.5-0";
 

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: etcdd
 description: A cluster of etcdd, a replacement for etcd
-version: 0.1.5
-appVersion: 3.7.5-5
+version: 0.2.0
+appVersion: 3.7.5-200
 kubeVersion: ">=1.26.0-0"

@@ -47,7 +47,7 @@ pub mod suite;
 
 pub use batch::{Batch, Operation, Table};
 /// An alias for [`Projection`].
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use contract::Projection as Part;
 pub use contract::{
     Backend, Bounds, Direction, KEY_BYTES_MAX, Projection, Records, Stats, Step, View,

@@ -24,5 +24,5 @@ pub use unapplied::Unapplied;
 pub use writes::Writes;
 
 // An alias for backward compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::ApplyProgress as Applying;

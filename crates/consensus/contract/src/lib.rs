@@ -60,5 +60,5 @@ pub use status::{PeerState, PeerStatus, Role, Status};
 pub use raftlog::{Marker, TermRun};
 
 // An alias for backward compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::StartMismatch as Misfit;

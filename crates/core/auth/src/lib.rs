@@ -43,9 +43,6 @@ mod tests;
 pub use reversed::TreeOrder;
 pub use store::{Access, Auth, Caller, Change, ROOT};
 
-// This type's released name is `Refusal`, which stays as an alias. The semver check sees only the
-// alias, and rustdoc shows only `AuthRefusal`.
-#[cfg_attr(semver_check, doc(hidden))]
 pub use refusal::AuthRefusal;
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use refusal::AuthRefusal as Refusal;

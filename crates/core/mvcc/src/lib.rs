@@ -105,12 +105,12 @@ pub use usage::Usage;
 /// }
 /// assert!(Keys != Records && KEY_BYTES_MAX > 0);
 /// ```
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use counter::Counter as Tally;
 /// Alias of [`PLAIN_KEY_BYTES_MAX`] from the first release.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;
 
 // Aliases from earlier releases, kept for compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{ScannedRecord as Found, SupersededVersion as Former};

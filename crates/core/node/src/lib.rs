@@ -96,9 +96,6 @@ pub use consensus::{
     JournalEffect, JournalEvent, Leadership, Marker, ReadTicket, Role, WriteTicket,
 };
 
-// This type was released as `Refusal`. The API check sees only that name, and the documentation
-// only the current one.
-#[cfg_attr(semver_check, doc(hidden))]
 pub use effect::NodeRejection;
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use effect::NodeRejection as Refusal;

@@ -8,7 +8,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 // An alias that keeps the released name working.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::InvalidRequest as Invalid;
 
 /// Why a request is invalid.

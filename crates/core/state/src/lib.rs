@@ -117,7 +117,7 @@ pub use lease::{Config as LeaseConfig, RemainingTtl, RenewalOutcome};
 pub use mvcc::{Budget, Snapshot};
 
 // Aliases that keep released names working.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{
     AuthCommandReport as Managed, CommandKind as Kind, CommonVersion as Common,
     JoinParallel as Together,

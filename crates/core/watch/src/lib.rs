@@ -78,12 +78,9 @@ pub use stored::{EventSpan, PendingResponse, StoredEvents};
 pub use mvcc::Event as KeyEvent;
 
 // Aliases from earlier releases, kept for compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};
 
-// This type was released as `Refusal`. The semver check sees only the old name, and the
-// documentation shows only the current one.
-#[cfg_attr(semver_check, doc(hidden))]
 pub use response::WatchRejection;
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use response::WatchRejection as Refusal;

@@ -62,5 +62,5 @@ pub use request::{JournalResponse, Request, RequestTicket};
 pub use shared::Shared;
 
 // An alias for the name in earlier releases, which applications may still use.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::JournalResponse as Answer;

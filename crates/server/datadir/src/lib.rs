@@ -68,5 +68,5 @@ pub use state_copy::StateCopy;
 pub use times_file::TimesFile;
 
 // The released name of `PartKind`, kept for applications that use it.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::PartKind as Kind;

@@ -119,7 +119,7 @@ pub use upkeep::{Checks, RepairError};
 pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};
 
 // Aliases under which these items were released, kept for compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{
     DiskSpace as Room, DurationsByKind as ByKind, KeyspaceHash as Hashed, LeaderStatus as Leading,
     LeaseKeys as Keys, MeasureSpace as Look, Metrics as Figures, TimeoutCause as Cause,

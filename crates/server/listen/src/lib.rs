@@ -58,5 +58,5 @@ pub use unread::RequestBody;
 pub use workers::ConnectionThreads;
 
 // Aliases from the released API, which applications may still use.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{IncomingTunnels as Visitors, Tunnel as Passage};

@@ -99,5 +99,5 @@ pub use tls;
 pub use urls::{Scheme, Url};
 
 // Released aliases, kept for compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

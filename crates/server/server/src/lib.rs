@@ -26,5 +26,5 @@ pub use member::{
 pub use profile::ProfiledAllocator;
 
 // Released aliases, kept for compatibility.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

@@ -51,5 +51,5 @@ pub use contract::{
 pub use mixed_cluster::{ETCD_SNAPSHOT, PeerProgram, Standing};
 
 // An alias that is part of the released API, so other crates may depend on it.
-#[cfg_attr(not(semver_check), doc(hidden))]
+#[doc(hidden)]
 pub use self::Responder as Answer;
