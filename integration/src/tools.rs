@@ -21,6 +21,8 @@ pub enum Release {
     V0_1_3,
     /// The release with command level 12, timelines and the redo file.
     V0_1_4,
+    /// The release with command level 13 and the backup ledger.
+    V0_1_5,
 }
 
 impl Release {
@@ -32,6 +34,7 @@ impl Release {
             Self::V0_1_2 => "76e9acc",
             Self::V0_1_3 => "f5305c9",
             Self::V0_1_4 => "843b734",
+            Self::V0_1_5 => "d46400e",
         }
     }
 }

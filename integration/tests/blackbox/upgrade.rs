@@ -30,8 +30,13 @@ fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
 
 #[test]
 fn a_cluster_of_release_0_1_4_is_upgraded_under_load() {
+    upgrade(Release::V0_1_4);
+}
+
+#[test]
+fn a_cluster_of_release_0_1_5_is_upgraded_under_load() {
     // A member can be rolled back until `etcdctl upgrade finish`.
-    let (old, current) = (Server::of_release(Release::V0_1_4), Server::under_test());
+    let (old, current) = (Server::of_release(Release::V0_1_5), Server::under_test());
     let mut cluster = Cluster::start_server(&old, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
     rolling_restart([current, &old, current], &mut cluster, &load);

@@ -16,6 +16,9 @@
 //! Release 0.1.4 wrote `format-3-timelines`, at command level 12. `m0` was started with
 //! `--force-new-cluster` and then killed, with writes in its redo file and the flag still set. It
 //! has fenced `m1`.
+//!
+//! Release 0.1.5 wrote `format-3-ledger`, at command level 13. `m0` saved a full and an incremental
+//! backup into `backups`, wrote one more key, and was killed.
 
 use std::fs::{self, File};
 use std::time::SystemTime;
@@ -83,6 +86,20 @@ fn the_redo_file_force_token_and_fence_of_release_0_1_4_are_preserved() {
     cluster.members[1].fail_to_start(&["this member is fenced"]);
     cluster.members[0].start();
     check_hash(&cluster.own_etcdctl().to(&cluster.endpoints()[..1]), 65, 3_993_991_816);
+}
+
+#[test]
+fn the_backups_and_the_ledger_of_release_0_1_5_are_continued() {
+    let mut cluster = unpack_cluster("format-3-ledger", 1, &[]);
+    cluster.start_all();
+    let (etcdctl, target) = (cluster.own_etcdctl(), cluster.path().join("backups"));
+    let target = target.to_str().expect("the path is text");
+    check_hash(&etcdctl, 4, 3_697_443_389);
+    let saved = etcdctl.run(&["backup", "save", target]);
+    assert!(saved.starts_with("Saved backup 3:") && saved.contains("changes"), "{saved}");
+    for number in ["--number=2", "--number=3"] {
+        etcdctl.run(&["backup", "verify", target, number]);
+    }
 }
 
 #[test]
