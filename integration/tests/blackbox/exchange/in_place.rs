@@ -133,6 +133,13 @@ fn the_conversion_summary_labels_its_values() {
 }
 
 #[test]
+fn the_conversion_tells_the_operator_to_replace_jobs_that_copy_the_database() {
+    let (mut host, keys) = after_etcd("3.7", &[]);
+    host.start_and_check(&Binaries::ours(), &keys);
+    host.member().wait_for_log(&["member/snap/db has no data", "etcdctl snapshot save"]);
+}
+
+#[test]
 fn the_old_etcd_files_are_logged_and_etcdutl_cleanup_removes_them() {
     let ours = Binaries::ours();
     let (mut host, keys) = after_etcd("3.7", &[]);

@@ -172,6 +172,10 @@ impl AdoptionSettings {
         });
         written.map_err(|error| with_cleanup_error(error, swap.abort()))?;
         swap.commit()?;
+        tracing::warn!(
+            "remedy" = "replace each job that copies it with `etcdctl snapshot save FILE`",
+            "after this conversion, member/snap/db has no data, so a copy of it is not a backup"
+        );
         Ok(source)
     }
 
