@@ -171,6 +171,7 @@ pub(crate) fn check_timeline(input: &[u8]) -> bool {
     assert_eq!(other.to_string().parse().as_ref(), Ok(&other));
     let message = [&[1], TimelineGate::new(&other).tag()].concat();
     assert_eq!(TimelineGate::new(&own).accepts(&message), !other.compare(&own).differs());
-    assert!(other.writes_since_fork(&own, 1) <= other.writes_since_fork(&own, i64::MAX));
+    let [fewest, most] = [1, i64::MAX].map(|revision| other.writes_since_fork(&own, revision));
+    assert!(most.is_none() || fewest <= most);
     true
 }

@@ -31,7 +31,7 @@ pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
     Flag::new(
         "bump-revision",
         FlagType::Int,
-        "raise the revision by this much; needs --mark-compacted",
+        "raise the revision by this much, instead of to the one that the file records",
     ),
     Flag::new("data-dir", FlagType::String, "data directory to create; if empty, <name>.etcd"),
     Flag::new("initial-advertise-peer-urls", FlagType::String, "peer URLs of this member")
@@ -53,7 +53,11 @@ pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
     Flag::new("journal", FlagType::String, "PostgreSQL URL at which to create the cluster"),
     Flag::new("journal-cluster", FlagType::String, "name of the new cluster in the journal"),
     Flag::new("journal-password-file", FlagType::String, "file with the journal's password"),
-    Flag::new("mark-compacted", FlagType::Bool, "compact all revisions below the raised one"),
+    Flag::new(
+        "mark-compacted",
+        FlagType::Bool,
+        "compact all revisions below the raised one; a bump needs this",
+    ),
     Flag::new("name", FlagType::String, "name of this member").default("default"),
     Flag::new("raft-log", FlagType::String, "raft log: wal (default), rocksdb or sled"),
     Flag::new("skip-hash-check", FlagType::Bool, "do not check the SHA-256; for etcd's snap/db"),
@@ -224,6 +228,7 @@ pub(crate) fn restore(args: &ParsedArgs) -> Result<(), CliFailure> {
         // The flag is called `--bump-revision`, but the message repeats etcd's mistake.
         return Err(CliFailure::bad_arguments("--mark-compacted required if --revision-bump > 0"));
     }
+    let bump = args.is_set("bump-revision").then_some(bump);
     if JOURNAL_FLAGS.iter().any(|flag| args.is_set(flag)) {
         return restore_into_journal(args, path, bump);
     }
@@ -263,7 +268,7 @@ pub(crate) fn restore(args: &ParsedArgs) -> Result<(), CliFailure> {
 fn restore_into_journal(
     args: &ParsedArgs,
     path: &Path,
-    revision_bump: u64,
+    revision_bump: Option<u64>,
 ) -> Result<(), CliFailure> {
     require(args, &["journal", "journal-cluster"])?;
     if let Some(flag) = MEMBER_FLAGS.iter().find(|flag| args.is_set(flag)) {

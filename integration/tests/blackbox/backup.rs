@@ -141,13 +141,15 @@ impl BackupFixture {
         self.restart_with_peer_url(file, &self.cluster.members[0].peer_url.clone());
     }
 
-    /// Like [`Self::restart_from`], with this peer URL, which determines the cluster ID.
+    /// Like [`Self::restart_from`], with this peer URL, which determines the cluster ID. The member
+    /// keeps the file's revisions and history.
     fn restart_with_peer_url(&mut self, file: &str, peer_url: &str) {
         let mut restore = self.isolated_command(self.etcdutl.clone());
         let member = &mut self.cluster.members[0];
         member.kill();
         member.wipe();
         restore.args(["snapshot", "restore", file, "--initial-cluster-token=integration"]);
+        restore.arg("--bump-revision=0");
         restore.args(["--name", &member.name, "--initial-advertise-peer-urls", peer_url]);
         restore.arg(format!("--initial-cluster={}={peer_url}", member.name));
         succeed(restore.arg("--data-dir").arg(&member.data_dir));

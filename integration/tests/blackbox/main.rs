@@ -61,6 +61,7 @@ mod renewals;
 mod repair;
 mod replicas;
 mod runbooks;
+mod safe_revisions;
 mod salvage;
 mod secured;
 mod settings;

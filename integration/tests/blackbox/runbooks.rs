@@ -47,13 +47,12 @@ const FORCE: &[Step] = &[
     step("add c", "abc").if_dead_return("ab", "abc"),
 ];
 
-/// Pacemaker never restarts the surviving member without `--force-new-cluster`.
+/// Pacemaker runs two members, and never restarts the survivor without `--force-new-cluster`.
 const FORCE_WITHOUT_RESTART: &[Step] = &[
     step("lose bc", ""),
     step("stop a", ""),
     step("force a", "a"),
     step("add b", "ab").if_dead_return("a", "ab"),
-    step("add c", "abc"),
 ];
 
 /// The dead members come back with empty disks, and with the flags of their first start.
@@ -87,19 +86,6 @@ const RESTORE_ALL: &[Step] = &[
     step("restore a", "").if_dead_return("abc", "bc"),
     step("restore b", "ab").if_dead_return("bc", "ab"),
     step("restore c", "abc").if_dead_return("ab", "abc"),
-];
-
-const RESTORE_ONE: &[Step] = &[
-    step("snapshot a", "abc"),
-    step("lose c", "ab"),
-    step("restore-alone c", "abc").if_dead_return("abc", "abc"),
-    step("stop a", "c"),
-    step("start a", "abc"),
-    step("stop ab", "c"),
-    step("start ab", "abc"),
-    step("stop c", "ab"),
-    step("remove c", "ab"),
-    step("add c", "abc"),
 ];
 
 const PUT_BACK: &[Step] = &[
@@ -136,7 +122,23 @@ struct Difference {
     last: (&'static str, [&'static str; 2]),
 }
 
-const DIFFERENCES: [Difference; 3] = [
+const DIFFERENCES: [Difference; 5] = [
+    Difference {
+        listed_as: "One member is restored alone at its peer URL",
+        steps: &[step("snapshot a", "abc"), step("lose c", "ab")],
+        last: ("restore-alone c", ["abc", "ab"]),
+    },
+    Difference {
+        listed_as: "The flag is repeated, and two or more other voters are silent",
+        steps: &[
+            step("stop abc", ""),
+            step("force a", "a"),
+            step("add b", "ab"),
+            step("add c", "abc"),
+            step("stop abc", ""),
+        ],
+        last: ("force a", ["a", ""]),
+    },
     Difference {
         listed_as: "Old members start again while the forced member is down",
         steps: &[
@@ -180,7 +182,6 @@ runbooks! {
     a_new_cluster_is_forced_again_without_a_normal_start: FORCE_WITHOUT_RESTART,
     a_forced_start_stops_the_cluster_of_wiped_members: FORCE_WITH_WIPED_MEMBERS,
     all_members_are_restored: RESTORE_ALL,
-    one_member_is_restored_by_mistake: RESTORE_ONE,
     the_old_directories_are_put_back: PUT_BACK,
     directories_are_moved_with_cp_and_rsync: MOVE,
 }
@@ -188,6 +189,15 @@ runbooks! {
 #[test]
 fn a_forced_start_stops_the_empty_cluster_that_the_member_had_joined() {
     on_both(|site, _| play(site, FORCE_AFTER_EMPTY_BOOT, None));
+}
+
+#[test]
+fn a_member_that_is_restored_by_mistake_is_replaced() {
+    on_both(|site, _| {
+        site.run("snapshot a");
+        site.run("restore-alone c");
+        play(site, &[step("stop c", "ab"), step("remove c", "ab"), step("add c", "abc")], None)
+    });
 }
 
 #[test]

@@ -21,6 +21,7 @@ use crate::stale_logs::copy;
 pub(crate) const FORCE: &str = "--force-new-cluster";
 pub(crate) const CONFLICT: &str = "a peer is on another timeline";
 pub(crate) const FENCED: &str = "this member is fenced";
+pub(crate) const RESTORED_ALONE: &str = "this member was restored alone";
 const TIMELINE_FILE: &str = "member/timeline.json";
 
 /// Waits until all members have recorded their timeline.
@@ -112,7 +113,7 @@ fn a_forced_learner_fences_the_voters_only_if_they_were_down() {
 }
 
 /// Restores a snapshot of the first member on the last one, as a cluster of its own.
-fn restore_last_alone(cluster: &mut Cluster) {
+fn restore_last(cluster: &mut Cluster) {
     let file = cluster.path().join("snapshot");
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
@@ -124,8 +125,57 @@ fn restore_last_alone(cluster: &mut Cluster) {
         &file,
         &member.initial_cluster_entry(),
     ));
-    member.start();
-    member.wait_for_log(&[CONFLICT]);
+}
+
+/// Restores the last member alone, and starts it while it cannot reach the others.
+fn restore_last_alone(cluster: &mut Cluster) {
+    restore_last(cluster);
+    let (others, last) = (cluster.running(), cluster.members.len() - 1);
+    others.iter().for_each(|at| cluster.members[*at].pause());
+    cluster.members[last].start();
+    others.iter().for_each(|at| cluster.members[*at].resume());
+    cluster.members[last].wait_for_log(&[CONFLICT]);
+}
+
+#[test]
+fn a_member_that_is_restored_alone_waits_until_its_whole_source_cluster_has_stopped() {
+    let mut cluster = start(&[]);
+    cluster.make_leader(0);
+    restore_last(&mut cluster);
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&[RESTORED_ALONE, "member add", "stop all other voters"]);
+    put(&cluster.members[0], "original");
+    // Neither a lost quorum nor a restart ends the wait.
+    cluster.members[1].kill();
+    cluster.members[2].kill();
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&["not serving clients yet", "was restored from, to stop"]);
+    cluster.members[1].start();
+    check_has_key(&cluster.members[1], "original");
+
+    cluster.members[..2].iter_mut().for_each(Member::kill);
+    cluster.members[2].wait_until_ready();
+    check_has_key(&cluster.members[2], "shared");
+    cluster.members[0].fail_to_start(&[FENCED]);
+}
+
+#[test]
+fn a_restore_at_another_address_or_after_a_lost_quorum_does_not_wait() {
+    let mut cluster = start(&[]);
+    cluster.make_leader(0);
+    restore_last(&mut cluster);
+    let mut drill = Cluster::prepare(Server::under_test(), 1, &[]);
+    let (etcdutl, listing) = (Server::under_test().sibling("etcdutl"), drill.initial_cluster());
+    let file = cluster.path().join("snapshot");
+    succeed(&mut drill.members[0].restore_command(&etcdutl, &file, &listing));
+    drill.start_all();
+    check_has_key(&drill.members[0], "shared");
+
+    cluster.members[..2].iter_mut().for_each(Member::kill);
+    cluster.members[1].spawn();
+    cluster.members[1].wait_for_log(&["serving peer traffic"]);
+    cluster.members[2].start();
+    check_has_key(&cluster.members[2], "shared");
 }
 
 #[test]
@@ -468,7 +518,7 @@ fn a_copy_of_a_forced_member_is_not_mistaken_for_the_original() {
 }
 
 #[test]
-fn a_leftover_force_flag_takes_effect_with_its_override_or_if_no_voter_responds() {
+fn a_leftover_force_flag_takes_effect_with_its_override_or_if_the_one_other_voter_is_silent() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     force_new_cluster(&mut cluster.members[0]);
     cluster.add_and_start(JoinMode::AsVoter);
@@ -494,8 +544,27 @@ fn a_leftover_force_flag_takes_effect_with_its_override_or_if_no_voter_responds(
 }
 
 #[test]
-fn a_member_of_release_0_1_4_is_fenced_by_this_one_and_the_reverse() {
-    let old_release = Server::of_release(Release::V0_1_4);
+fn a_leftover_force_flag_keeps_the_writes_of_two_voters_that_boot_later() {
+    let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
+    force_new_cluster(&mut cluster.members[0]);
+    (0..2).for_each(|_| _ = cluster.add_and_start(JoinMode::AsVoter));
+    cluster.make_leader(1);
+    cluster.members[0].kill();
+    put(&cluster.members[1], "acknowledged");
+    cluster.members.iter_mut().for_each(Member::kill);
+
+    cluster.members[0].spawn();
+    cluster.members[0].wait_for_log(&["ignoring --force-new-cluster", "may have writes"]);
+    Report::wait_for(&cluster.own_etcdctl(), &[], &["quorum-lost"])
+        .check_mentions("quorum-lost", "add --force-new-cluster-again=t");
+    cluster.start_members(&[1, 2]);
+    cluster.members[0].wait_until_ready();
+    check_has_key(&cluster.members[0], "acknowledged");
+}
+
+#[test]
+fn a_member_of_release_0_1_5_is_fenced_by_this_one_and_the_reverse() {
+    let old_release = Server::of_release(Release::V0_1_5);
     for [forced, other] in
         [[&old_release, Server::under_test()], [Server::under_test(), &old_release]]
     {

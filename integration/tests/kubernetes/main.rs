@@ -15,6 +15,7 @@ mod kubelet;
 mod migration;
 mod node;
 mod proxy;
+mod recovery;
 mod rollback;
 mod steps;
 

@@ -1,6 +1,6 @@
 //! Handles `-- --force-new-cluster` in the setup commands (`etcdd init` and `etcdd join`). After
 //! quorum is lost, it restarts the cluster from this machine's data, with this machine's member as
-//! the only voter.
+//! the only voter. It raises the revision, so that clients notice the lost writes.
 //!
 //! A temporary member runs with the flag inside this process, so the flag is never saved in the
 //! configuration.
@@ -106,6 +106,14 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         "If this member has missed a CA rotation, the old CAs and backup keys are in use again; \
          repeat that rotation with the same flags."
     );
+    match pilot.saved_history() {
+        Some(file) => eprintln!(
+            "The revision was raised, and the key history is in {}, for `etcdctl rollback \
+             --from-snapshot`. Delete that file when you no longer need it.",
+            file.display()
+        ),
+        None => eprintln!("The revision was raised, and the key history was discarded."),
+    }
     member.stop().await.map_err(|error| error.to_string())?;
     print_line(
         "This member is the only voter. The others join when their data directories are empty.",

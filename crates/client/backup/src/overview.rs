@@ -196,7 +196,7 @@ impl StoreOverview {
         let count = match newest.timeline().compare(tip.timeline()) {
             TimelineRelation::Same => u64::try_from(tip.revision - newest.revision).ok()?,
             relation if relation.is_fork() => {
-                tip.timeline().writes_since_fork(newest.timeline(), tip.revision)
+                tip.timeline().writes_since_fork(newest.timeline(), tip.revision)?
             }
             _ => return None,
         };

@@ -10,8 +10,10 @@ use std::mem;
 use std::path::Path;
 
 use bytes::Bytes;
+use jiff::Timestamp;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
+use recovery::safe_revision::{self, SafeRevision};
 use tokio::task::coop::consume_budget;
 
 use crate::catalog::Catalog;
@@ -24,6 +26,8 @@ use crate::manifest::Manifest;
 use crate::pending::PendingFile;
 use crate::select::{BackupSelection, RestorePoint};
 use crate::store::BackupStore;
+
+const SAFE_REVISION_BUCKET: &[u8] = safe_revision::BUCKET.as_bytes();
 
 /// The result of a restore.
 #[derive(Clone, Debug)]
@@ -71,7 +75,8 @@ pub(crate) enum RestoredAuth {
     Disabled,
 }
 
-/// Writes a snapshot file that `etcdutl snapshot restore` accepts. `target` must not exist.
+/// Writes a snapshot file that `etcdutl snapshot restore` accepts, and records a
+/// [safe revision](safe_revision) in it. `target` must not exist.
 pub async fn restore(
     store: &BackupStore,
     target: &Path,
@@ -125,7 +130,8 @@ pub(crate) async fn merge_chain(
     };
     let settings_source = earlier.as_ref().map_or(&snapshot, |(snapshot, _)| snapshot);
     let mut buckets = BTreeSet::from_iter(settings_source.reader.buckets()?);
-    buckets.extend([KEY_BUCKET, LEASE_BUCKET, META_BUCKET].map(Bytes::from_static));
+    let always = [KEY_BUCKET, LEASE_BUCKET, META_BUCKET, SAFE_REVISION_BUCKET];
+    buckets.extend(always.map(Bytes::from_static));
 
     let mut output = BoltOutput::new(file)?;
     let (mut copier, mut unknown_leases) = (KeyHistoryCopier::default(), 0);
@@ -147,6 +153,11 @@ pub(crate) async fn merge_chain(
                 output.put_leases(&copier.leases).await?;
                 continue;
             }
+            SAFE_REVISION_BUCKET => {
+                let (key, value) = safe_revision_of(&catalog, &backup, revision).await?.to_record();
+                output.put(&key, &value).await?;
+                continue;
+            }
             // Drop alarms. They concern members of the old cluster, and may have been cleared
             // since.
             b"alarm" => continue,
@@ -159,22 +170,47 @@ pub(crate) async fn merge_chain(
             _ => None,
         };
         let source = if bucket == META_BUCKET { &snapshot } else { settings_source };
-        let Some((replaced_key, new_value)) = replacement else {
-            for record in source.reader.records(&bucket)? {
-                let (key, value) = record?;
-                output.put(&key, &value).await?;
-            }
-            continue;
-        };
-        // These buckets fit into memory, since a member keeps them there too.
-        let mut records = source.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
-        records.insert(Bytes::from(replaced_key), Bytes::from(new_value));
-        for (key, value) in records {
-            output.put(&key, &value).await?;
-        }
+        copy_bucket(source, &bucket, replacement, &mut output).await?;
     }
     output.finish().await?;
     Ok(RestoreOutcome { backup, revision, unknown_leases, warnings })
+}
+
+/// Copies the records of a bucket, and adds or overwrites one with `replacement`.
+async fn copy_bucket(
+    source: &BoltInput,
+    bucket: &[u8],
+    replacement: Option<(&'static [u8], Vec<u8>)>,
+    output: &mut BoltOutput<'_>,
+) -> Result<(), Error> {
+    let Some((replaced_key, new_value)) = replacement else {
+        for record in source.reader.records(bucket)? {
+            let (key, value) = record?;
+            output.put(&key, &value).await?;
+        }
+        return Ok(());
+    };
+    // These buckets fit into memory, since a member keeps them there too.
+    let mut records = source.reader.records(bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
+    records.insert(Bytes::from(replaced_key), Bytes::from(new_value));
+    for (key, value) in records {
+        output.put(&key, &value).await?;
+    }
+    Ok(())
+}
+
+/// Chooses the safe revision for a restore of `backup` at `revision`. Clients have also seen the
+/// revisions of the newest backup.
+async fn safe_revision_of(
+    catalog: &Catalog<'_>,
+    backup: &Manifest,
+    revision: i64,
+) -> Result<SafeRevision, Error> {
+    let newest = catalog.last_intact_before(u64::MAX).await?;
+    let highest = newest.map_or(0, |newest| newest.revision).max(backup.revision);
+    let safe =
+        safe_revision::choose(Timestamp::now().as_second(), highest, backup.time.as_second());
+    Ok(SafeRevision { saved: revision, safe })
 }
 
 /// Returns the warning for a restore to a time before the first backup of the cluster's history.

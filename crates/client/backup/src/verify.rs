@@ -79,7 +79,8 @@ pub async fn verify(store: &BackupStore, point: RestorePoint) -> Result<VerifyOu
     )
     .await?;
     let mut command = Command::new(etcdutl);
-    command.args(["snapshot", "restore"]).arg(snapshot.path());
+    // The hash is that of the saved revision, which a bump would compact.
+    command.args(["snapshot", "restore", "--bump-revision=0"]).arg(snapshot.path());
     ChildProcess::start(command, work_dir)?.wait().await?;
     drop(snapshot);
 

@@ -30,6 +30,7 @@ use crate::facts::{DataDirKind, InitialCluster, LogSummary, MemberView, Membersh
 use crate::fencing::{DataExtent, FenceReason, TimelineRecord, TimelineReport};
 use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
 use crate::peer_versions::{ConversionPeers, ProbedPeer};
+use crate::source_cluster::SourceResponse;
 use crate::stop::StopReason;
 
 /// The action that the caller must perform next. It then reports [`Event::Done`], unless the
@@ -49,6 +50,10 @@ pub enum Effect {
 
     /// Fetch the timeline reports at these peer URLs, and report [`Event::TimelinesFound`].
     FindTimelines(Vec<String>),
+    /// Fetch the timeline report and the member list at these peer URLs, within
+    /// [`RESPONSE_TIMEOUT`](crate::source_cluster::RESPONSE_TIMEOUT), and report
+    /// [`Event::SourceResponded`].
+    AskSourceCluster(Vec<String>),
     /// Ask all known machines whether they have a quorum, and report [`Event::QuorumChecked`].
     CheckQuorumLost,
     /// Read how far the stored data reaches (its revision and the end of its log), and the term of
@@ -204,6 +209,8 @@ pub enum Event {
         /// The URL and the timeline of a machine on which `etcdd init` has restored this cluster.
         restored: Option<(String, TimelineId)>,
     },
+    /// The responses from the cluster that this member was restored from.
+    SourceResponded(Vec<SourceResponse>),
     /// `Ok` if the quorum is lost. The error says where the cluster is still working.
     QuorumChecked(Result<(), ForceHazard>),
     /// How far the stored data reaches; `None` if it cannot be read.

@@ -49,6 +49,7 @@ use units::{Position, injected_bug};
 
 pub use self::fence::{DataExtent, FenceReason};
 use crate::facts::MemberView;
+use crate::source_cluster::SourceCluster;
 
 /// The maximum number of former peers that a member keeps dialing. It is enough for two clusters of
 /// nine voters.
@@ -117,6 +118,9 @@ pub struct TimelineRecord {
     fence: Option<FenceReason>,
     /// The successors that an operator has rejected with `etcdutl unfence`.
     rejected: Vec<TimelineId>,
+    /// The cluster that this member was restored from, if it is the only voter and has not run yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SourceCluster>,
     /// The fork history, which the member includes in its reports.
     #[serde(flatten)]
     pub forks: ForkHistory,
@@ -139,6 +143,7 @@ impl TimelineRecord {
     pub(crate) fn update(&mut self, view: &MemberView, scope: RestoreScope) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
         self.unstarted.clear();
+        self.source = None;
         self.member = Some(view.identity.node.0);
         for member in view.peers() {
             // An added member has no name until it first starts. A bootstrap member is not
@@ -297,6 +302,7 @@ impl TimelineRecord {
         self.timeline.is_unknown()
             && self.fence.is_none()
             && self.rejected.is_empty()
+            && self.source.is_none()
             && self.forks.coexisting.is_empty()
             && self.forks.first_revision.is_none()
     }

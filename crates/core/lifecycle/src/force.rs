@@ -9,8 +9,9 @@
 //! operator confirms a repeated flag by passing the token to `--force-new-cluster-again`.
 //!
 //! - If the flag is new, or comes with the token, the member forces and replaces the token.
-//! - If the flag is repeated, the member starts normally. A voter then forces only if no other
-//!   voter responds within [`REPEATED_FLAG_TIMEOUT`].
+//! - If the flag is repeated, the member starts normally. One of two voters then forces if the
+//!   other does not respond within [`REPEATED_FLAG_TIMEOUT`]. That loses nothing, because each of
+//!   two voters has every acknowledged write.
 //! - If the flag is repeated and is [one-shot](ForceFlag::is_one_shot), the member starts normally.
 //! - If the flag is repeated and the member's peer URL has changed, the member forces if there are
 //!   no other voters. Otherwise it refuses to start.
@@ -111,7 +112,7 @@ pub enum ForceTiming {
     Never,
     /// Before the member runs, unless it has no data.
     Immediately,
-    /// If no other voter responds within [`REPEATED_FLAG_TIMEOUT`].
+    /// If there is exactly one other voter, and it does not respond within [`REPEATED_FLAG_TIMEOUT`].
     IfAlone,
 }
 
@@ -246,7 +247,7 @@ impl RecoveryInputs {
         warn!(
             "override" = override_flag,
             "the previous start had --force-new-cluster too, so it acts only if this member has \
-             other voters, and none responds within {} seconds; remove the flag, or add the \
+             exactly one other voter, which does not respond within {} seconds; remove the flag, or add the \
              override to remove all other members at once",
             REPEATED_FLAG_TIMEOUT.as_secs()
         );

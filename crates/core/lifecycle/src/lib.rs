@@ -28,6 +28,7 @@
 //! | [`discovery`] | with the autopilot: whether a member bootstraps, joins or waits | [`start`] |
 //! | [`force`] | what `--force-new-cluster` does | [`start`] |
 //! | [`fencing`] | which successor fences a member | [`start`], [`timeline_monitor`] |
+//! | [`source_cluster`] | whether a member that was restored alone must wait | [`start`] |
 //! | [`changes`] | whether a membership change is safe | `host` |
 //! | [`StallDetector`] | whether a lease renewal needs a quorum check first | `host` |
 //! | [`ServingStatus`] | whether the member can serve a call, a stream or a health check | `api` |
@@ -73,6 +74,7 @@ pub mod force;
 mod health;
 pub mod peer_versions;
 pub mod registration;
+pub mod source_cluster;
 mod stalls;
 pub mod start;
 mod stop;

@@ -38,7 +38,8 @@
 //! member with a journal rejects an etcd data directory. The functions below follow the rows of the
 //! table. With `--autopilot`, the table in [`discovery`](crate::discovery) replaces `new` and
 //! `existing`, and is applied before each repair. The tables in [`force`](crate::force) and
-//! [`fencing`](crate::fencing) are applied before all others.
+//! [`fencing`](crate::fencing) are applied before all others. A member that was restored alone
+//! first asks its [source cluster](crate::source_cluster).
 
 mod autopilot;
 mod recovery;
@@ -177,6 +178,7 @@ impl Lifecycle {
             Event::TimelinesFound { reports, restored } => {
                 Ok(self.on_timelines_found(&reports, restored))
             }
+            Event::SourceResponded(responses) => Ok(self.on_source_responded(&responses)),
             Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
             Event::QuorumChecked(Err(reason)) => Ok(self.refuse_force(reason.to_string())),
             Event::DataMeasured(extent) => Ok(self.on_data_measured(extent)),
@@ -257,7 +259,8 @@ impl Lifecycle {
             }
             Effect::CheckData | Effect::CompareWithEtcd => WaitReason::Comparison,
             Effect::ServePeers => {
-                WaitReason::Leader(Vec::new(), self.log.map(|log| log.last).unwrap_or_default())
+                let last = self.log.map(|log| log.last).unwrap_or_default();
+                WaitReason::Leader { unconnected: Vec::new(), last, force_token: None }
             }
             Effect::Serve => return self.wait_reason = None,
             _ => return,
@@ -388,6 +391,10 @@ impl Lifecycle {
         if is_unused && (!self.flags.joins_existing || log.is_bootstrap_only()) {
             return vec![Effect::ResolveInitialCluster];
         }
+        self.ask_source_cluster().map_or_else(|| self.restart_from(log), |ask| vec![ask])
+    }
+
+    fn restart_from(&mut self, log: LogSummary) -> Vec<Effect> {
         // A bootstrap member ignores its peers until `bootstrap_check` trusts them. A joining
         // member can have the same bootstrap entries, but has received them from a leader, so its
         // term is higher. That member must not ignore its peers: its log may be too short to list
@@ -593,7 +600,7 @@ impl Lifecycle {
 
     fn on_observed(&mut self, view: &MemberView) -> Vec<Effect> {
         if !view.has_joined {
-            self.wait_reason = Some(WaitReason::for_running(view, self.flags));
+            self.wait_reason = Some(WaitReason::for_running(view, self.flags, self.force_token()));
             return self.check_removal(view).into_iter().chain([Effect::AwaitJoining]).collect();
         }
         if !view.is_mixed && !matches!(self.stage, StartStage::Running(true)) {

@@ -29,11 +29,13 @@ mod tests;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
 use recovery::{TimelineId, TimelineRelation};
+use state::Members;
 use tracing::info;
 use units::{NodeId, injected_bug};
 
@@ -94,6 +96,8 @@ pub enum Effect {
     Dial(String),
     /// Start a linearizable read to confirm the quorum, and report [`Event::QuorumChecked`].
     CheckQuorum,
+    /// Read the membership entries that are not applied yet, and report [`Event::MembershipsRead`].
+    ReadMemberships,
     /// Send this member's timeline report to this peer URL. No event follows.
     Announce(String),
     /// Store this record before executing the next effect, and use its fork history in all later
@@ -119,6 +123,9 @@ pub enum Event {
     Dialed(String, Option<TimelineReport>),
     /// Whether a quorum has confirmed the read.
     QuorumChecked(bool),
+    /// The applied member list, and the list after each unapplied membership entry. Empty if the
+    /// log cannot be read.
+    MembershipsRead(Vec<Arc<Members>>),
     /// The record could not be stored, for example because the disk is full.
     SaveFailed,
     /// These peers have rejected the member, claiming that it was removed.
@@ -243,6 +250,11 @@ impl TimelineMonitor {
                     reports.iter().for_each(|(url, report)| self.announce(url, report));
                 }
             }
+            Event::MembershipsRead(memberships) => {
+                if let Some(force) = &mut self.repeated_force {
+                    force.memberships = Some(memberships);
+                }
+            }
             Event::SaveFailed => self.saved = Err(now + CHECK_INTERVAL),
             Event::RemovalClaimed(peers) => {
                 peers
@@ -343,6 +355,7 @@ impl TimelineMonitor {
     fn check_force(&mut self, now: Duration, observed: &MonitorObservation) -> Option<Effect> {
         match self.repeated_force.as_mut()?.progress(now, observed, &self.pings) {
             ForceProgress::Waiting => return None,
+            ForceProgress::NeedsMemberships => self.effects.push(Effect::ReadMemberships),
             ForceProgress::Due => return Some(Effect::Stop(StopReason::ForceDue)),
             ForceProgress::Ignored => self.repeated_force = None,
         }

@@ -43,9 +43,17 @@ pub enum WaitReason {
     /// With `--consensus=journal`, the member is waiting for the journal, the external database
     /// that stores the log. Holds the database's last error, if any.
     Journal(Option<FaultKind>),
-    /// The member knows no leader. Holds the peers to which it has no connection, and the position
-    /// of its last log entry.
-    Leader(Vec<Member>, Position),
+    /// The member was restored alone, and the cluster of its snapshot still runs at this peer URL.
+    SourceCluster(String),
+    /// The member knows no leader.
+    Leader {
+        /// The peers to which the member has no connection.
+        unconnected: Vec<Member>,
+        /// The position of its last log entry.
+        last: Position,
+        /// The token for `--force-new-cluster-again`, if the member has a repeated force flag.
+        force_token: Option<String>,
+    },
     /// With `--consensus=journal`, no leader has reached the member yet.
     Registration,
     /// The member knows a leader, and is applying the entries that it lacks.
@@ -58,7 +66,11 @@ pub enum WaitReason {
 
 impl WaitReason {
     /// Returns the reason for a member that is running, but has not joined its cluster yet.
-    pub(crate) fn for_running(view: &MemberView, flags: StartFlags) -> Self {
+    pub(crate) fn for_running(
+        view: &MemberView,
+        flags: StartFlags,
+        force_token: Option<String>,
+    ) -> Self {
         if view.journal_fault.is_some() {
             Self::Journal(view.journal_fault)
         } else if view.has_leader && view.is_disk_full {
@@ -70,7 +82,7 @@ impl WaitReason {
         } else {
             let mut unconnected = view.peers();
             unconnected.retain(|member| view.unconnected.contains(&NodeId(member.id)));
-            Self::Leader(unconnected, view.last)
+            Self::Leader { unconnected, last: view.last, force_token }
         }
     }
 
@@ -86,7 +98,12 @@ impl WaitReason {
                 "wait until the member that converts runs, or restart this one if that member is \
                  lost; etcd can still start on this directory",
             ),
-            Self::Leader(..) => Some(
+            Self::SourceCluster(_) => Some(
+                "to keep that cluster with all its writes, stop this member, move its data away, \
+                 and replace it with `etcdctl member remove` and `member add`; to keep the restored \
+                 data instead, stop all other voters",
+            ),
+            Self::Leader { .. } => Some(
                 "start a majority of the voters, and check that they reach each other's peer URLs",
             ),
             Self::Registration => Some(
@@ -104,11 +121,20 @@ impl WaitReason {
         match self {
             // After a quorum loss, an operator compares the members' log positions to choose where
             // to run `--force-new-cluster`.
-            Self::Leader(_, Position { term, index }) => format!(
-                "{self}; this member's peer URL is {}, and its raft log ends at index {index} of \
-                 term {term}",
-                peer_urls.join(",")
-            ),
+            Self::Leader { last: Position { term, index }, force_token, .. } => {
+                let force = force_token.iter().map(|token| {
+                    format!(
+                        "; its force flag is a leftover, so only if the other voters are lost for \
+                         good, add --force-new-cluster-again={token}"
+                    )
+                });
+                format!(
+                    "{self}; this member's peer URL is {}, and its raft log ends at index {index} \
+                     of term {term}{}",
+                    peer_urls.join(","),
+                    String::from_iter(force)
+                )
+            }
             Self::Registration => {
                 format!("{self}; this member's peer URL is {}", peer_urls.join(","))
             }
@@ -131,10 +157,16 @@ impl fmt::Display for WaitReason {
             Self::Autopilot(missing) => missing,
             Self::Restore => "the restore of a backup",
             Self::MemberList => "the list of members",
+            Self::SourceCluster(url) => {
+                return write!(
+                    f,
+                    "the cluster at {url}, which this member was restored from, to stop"
+                );
+            }
             Self::Journal(None) => "the journal",
             Self::Journal(Some(fault)) => return write!(f, "the journal: {fault}"),
-            Self::Leader(unconnected, _) if unconnected.is_empty() => "a leader",
-            Self::Leader(unconnected, _) => {
+            Self::Leader { unconnected, .. } if unconnected.is_empty() => "a leader",
+            Self::Leader { unconnected, .. } => {
                 let mut descriptions = vec![];
                 for Member { id, peer_urls, .. } in unconnected {
                     descriptions.push(format!("{} at {}", NodeId(*id), peer_urls.join(",")));

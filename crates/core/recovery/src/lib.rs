@@ -13,6 +13,7 @@
 //! | [`ledger`] | which backups a cluster has written itself | `state`, `backup` |
 //! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
 //! | [`retention`] | what has expired, and which backup matches a time | `backup`, `autopilot` |
+//! | [`safe_revision`] | at which revision a recovered cluster continues | `host`, `backup`, `datadir` |
 //! | [`scrub`] | which backup is verified next | `autopilot` |
 //! | [`times`] | which revision matches a time | `member`, `backup`, `etcdctl` |
 //!
@@ -45,6 +46,7 @@ extern crate alloc;
 mod gate;
 pub mod ledger;
 pub mod retention;
+pub mod safe_revision;
 pub mod scrub;
 pub mod succession;
 mod timeline;

@@ -11,6 +11,8 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::safe_revision::BUMP_MIN;
+
 /// How many ancestors a timeline retains: the root and the most recent ones. They take 2 kB.
 const ANCESTORS_MAX: usize = 32;
 
@@ -136,17 +138,20 @@ impl Timeline {
 
     /// Returns how many of this timeline's writes up to `revision` are missing from `other`. The
     /// revisions that a restore skipped with its revision bump do not count as writes.
+    ///
+    /// Returns `None` if a forced start may have skipped to a
+    /// [safe revision](crate::safe_revision), because its fork does not record how far.
     #[must_use]
-    pub fn writes_since_fork(&self, other: &Self, revision: i64) -> u64 {
+    pub fn writes_since_fork(&self, other: &Self, revision: i64) -> Option<u64> {
         let common = self.common_ancestor(other);
         // Every history begins with revision 1, which is not a write.
         let last_shared = self.fork_point(other).unwrap_or(1);
         let forks = self.ids().zip(&self.ancestors);
-        let forks = forks.take_while(|(child, _)| common.is_none() || *child != common);
+        let mut forks = forks.take_while(|(child, _)| common.is_none() || *child != common);
         let revisions = u64::try_from(revision.saturating_sub(last_shared)).unwrap_or(0);
-        forks.fold(revisions, |writes, (_, fork)| match fork.cause {
-            ForkCause::Restored(bump) => writes.saturating_sub(bump),
-            ForkCause::Forced => writes,
+        forks.try_fold(revisions, |writes, (_, fork)| match fork.cause {
+            ForkCause::Forced | ForkCause::Restored(0) => (revision < BUMP_MIN).then_some(writes),
+            ForkCause::Restored(bump) => Some(writes.saturating_sub(bump)),
         })
     }
 
@@ -276,7 +281,11 @@ mod tests {
         let [old, new] =
             ["b,a@2+10", "c,b@20+1000,a@2+10"].map(|text| Timeline::from_str(text).unwrap());
         assert_eq!(old.fork_point(&new), Some(20));
-        assert_eq!([old.writes_since_fork(&new, 27), new.writes_since_fork(&old, 1023)], [7, 3]);
+        assert_eq!(old.writes_since_fork(&new, 27), Some(7));
+        assert_eq!(new.writes_since_fork(&old, 1023), Some(3));
+        let forced = Timeline::from_str("c,b@20,a@2+10").unwrap();
+        assert_eq!(forced.writes_since_fork(&old, 23), Some(3));
+        assert_eq!(forced.writes_since_fork(&old, BUMP_MIN + 23), None);
     }
 
     #[test]

@@ -35,8 +35,8 @@ use serde_json::json;
 use units::{NodeId, Revision};
 
 pub use self::loading::{
-    CompactionRevisions, DatabaseFile, bump_revision, compare, compare_mixed, fork_timeline, load,
-    load_limits, set_members,
+    CompactionRevisions, DatabaseFile, bump_revision, compare, compare_mixed, load, load_limits,
+    revision, set_members, set_timeline,
 };
 pub use self::open::{MixedClusterState, dump_for_etcd, stream_from_etcd, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};

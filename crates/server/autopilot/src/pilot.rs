@@ -198,6 +198,12 @@ impl Pilot {
         files.force_record().and_then(finish)
     }
 
+    /// Returns the snapshot file in which a forced start has saved the key history, if it exists.
+    #[must_use]
+    pub fn saved_history(&self) -> Option<std::path::PathBuf> {
+        Some(datadir::etcd::history_file(&self.config.data_dir)).filter(|file| file.exists())
+    }
+
     /// Returns the time since this member first saw this version of the registry.
     pub(crate) fn observe_registry(&self, registry: &Registry) -> Duration {
         self.runtime.registry_timer.lock().observe(registry.version, self.runtime.started.elapsed())

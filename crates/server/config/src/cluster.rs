@@ -127,6 +127,13 @@ impl ClusterConfig {
         self.autopilot.is_on || self.has_force_target
     }
 
+    /// Returns whether a forced start raises the revision. It does with `etcdd join` and with
+    /// `--force-new-cluster-on`. etcd's own flag keeps etcd's revisions.
+    #[must_use]
+    pub fn force_raises_revision(&self) -> bool {
+        self.force_has_more_steps || self.has_force_target
+    }
+
     pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         check_discovery(settings).map_err(|error| BadConfig::Cluster(error.to_owned()))?;
         let duration = |flag| settings.value(flag).positive_duration();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use budget::Memory;
 use node::TrimPolicy;
 use pipeline::Inline;
-use state::Version;
+use state::{Published, Version};
 use upkeep::Checks;
 
 use crate::disks::{OpenJournal, Scratch};
@@ -18,6 +18,20 @@ use crate::removal_claims::RemovalClaims;
 /// The default for [`JournalingConfig::checkpoint_bytes_min`]. A new member reads and applies this
 /// many bytes of entries in about a second.
 pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
+
+/// Makes a forced start continue at a [safe revision](recovery::safe_revision), and compact all
+/// earlier ones.
+#[derive(Clone)]
+pub struct RevisionRaise {
+    /// Receives the last state that still has the history.
+    pub save_history: Arc<dyn Fn(&Published) + Send + Sync>,
+}
+
+impl fmt::Debug for RevisionRaise {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RevisionRaise").finish_non_exhaustive()
+    }
+}
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -82,6 +96,8 @@ pub struct Config {
     pub renewals_wait: bool,
     /// Whether the member removes all other members when it starts, without a quorum.
     pub force_new_cluster: bool,
+    /// If set, [such a start](Self::force_new_cluster) also raises the revision.
+    pub revision_raise: Option<RevisionRaise>,
     /// The intervals of the periodic checks, such as corruption checks, that the member runs while
     /// it is the leader.
     pub checks: Checks,

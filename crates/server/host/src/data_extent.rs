@@ -2,9 +2,11 @@
 //! The result covers the applied state and the log entries that are not applied yet. Neither is
 //! modified.
 
+use std::sync::Arc;
+
 use lifecycle::fencing::DataExtent;
 use raftlog::{LogReader, ReadError};
-use state::{CommandOp, Published, is_read_only};
+use state::{CommandOp, Members, Published, is_read_only, predict_members};
 use units::{Entry, EntryKind, Index};
 
 /// How many bytes of entries are read at once. This limits memory use.
@@ -22,13 +24,11 @@ pub fn data_extent(
     index: Index,
 ) -> Result<DataExtent, ReadError> {
     let (first_index, last_index) = log.bounds();
-    let (mut position, mut unapplied_writes) = (state.applied, 0);
-    while position.index < last_index {
-        for entry in log.read(position.index.next(), last_index, READ_BYTES_MAX)? {
-            unapplied_writes += u64::from(can_change_keys(&entry));
-            (position.term, position.index) = (entry.term, entry.index);
-        }
-    }
+    let (mut last_term, mut unapplied_writes) = (state.applied.term, 0);
+    for_each_unapplied(state, log, |entry| {
+        unapplied_writes += u64::from(can_change_keys(entry));
+        last_term = entry.term;
+    })?;
     let entries_at_index = if (first_index..=last_index).contains(&index) {
         log.read(index, index, 0)?
     } else {
@@ -37,9 +37,40 @@ pub fn data_extent(
     Ok(DataExtent {
         revision: state.snapshot.revision().0,
         unapplied_writes,
-        last_term: position.term,
+        last_term,
         term_at_index: entries_at_index.first().map(|entry| entry.term),
     })
+}
+
+/// Returns the members in `state`, and then those after each unapplied membership entry in `log`.
+pub(crate) fn logged_memberships(
+    state: &Published,
+    log: &dyn LogReader,
+    learners_max: usize,
+) -> Result<Vec<Arc<Members>>, ReadError> {
+    let (mut memberships, mut members) = (vec![Arc::clone(&state.members)], state.members.clone());
+    for_each_unapplied(state, log, |entry| {
+        if entry.kind != EntryKind::Normal {
+            members = predict_members(state, Arc::clone(&members), entry, learners_max);
+            memberships.push(Arc::clone(&members));
+        }
+    })?;
+    Ok(memberships)
+}
+
+fn for_each_unapplied(
+    state: &Published,
+    log: &dyn LogReader,
+    mut visit: impl FnMut(&Entry),
+) -> Result<(), ReadError> {
+    let (mut index, (_, last_index)) = (state.applied.index, log.bounds());
+    while index < last_index {
+        for entry in log.read(index.next(), last_index, READ_BYTES_MAX)? {
+            visit(&entry);
+            index = entry.index;
+        }
+    }
+    Ok(())
 }
 
 fn can_change_keys(entry: &Entry) -> bool {

@@ -98,7 +98,7 @@ mod tokens;
 mod upkeep_tasks;
 
 pub use compat::{Ending, Unrepaired};
-pub use config::{CHECKPOINT_BYTES_MIN, Config, JournalingConfig, MemberResources};
+pub use config::{CHECKPOINT_BYTES_MIN, Config, JournalingConfig, MemberResources, RevisionRaise};
 pub use data_extent::data_extent;
 pub use disks::space::{DataDisk, DiskSpace, MeasureSpace, SpaceMonitor};
 pub use disks::{

@@ -34,7 +34,7 @@ use units::{Index, Time};
 use upkeep::Upkeep;
 use watch::Hub;
 
-use self::recovery::force_new_cluster;
+use self::recovery::{force_new_cluster, raise_revision};
 use self::wiring::StartupContext;
 use crate::config::{Config, JournalingConfig, MemberResources};
 use crate::disks::space::SpaceMonitor;
@@ -284,6 +284,11 @@ fn open_state(
         force_new_cluster(opened, &mut machine, config)?;
         // Sync, because the node assumes that its initial applied index is durable.
         backend.sync()?;
+        if let Some(raise) = &config.revision_raise {
+            raise_revision(opened, &**backend, machine.published(), raise)?;
+            drop(machine);
+            machine = Machine::open(Arc::clone(backend), config.state)?;
+        }
     }
     check_members(config.members_max, machine.published())?;
     let consensus_start = reconcile(opened, &marker(machine.published()), installing_index)?;

@@ -85,6 +85,7 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         urgent_revocations: false,
         renewals_wait: false,
         force_new_cluster: false,
+        revision_raise: None,
         scratch: None,
         auto_repair: false,
         checks: crate::Checks::default(),

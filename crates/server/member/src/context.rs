@@ -16,17 +16,18 @@ use backend::{Backend, Fault, Stats};
 use budget::Shares;
 use config::{ClusterState, Config, Error, LeaseCheckpoints};
 use consensus::{Limits, ReadPolicy};
-use datadir::etcd::AdoptionSettings;
+use datadir::etcd::{AdoptionSettings, save_history};
 use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
     Ending, Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents,
-    MemberResources, Scratch, SpaceMonitor,
+    MemberResources, RevisionRaise, Scratch, SpaceMonitor,
 };
 use lifecycle::StartFlags;
 use node::TrimPolicy;
 use parking_lot::Mutex;
 use raftlog::{Identity, Opened};
 use recovery::times::TimeMap;
+use state::Published;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -319,6 +320,7 @@ fn host_config(
         urgent_revocations: config.priority_request,
         renewals_wait: !config.fast_lease_keep_alive,
         force_new_cluster: false,
+        revision_raise: None,
         checks: config.cluster.checks(),
         scratch: None,
         auto_repair: config.cluster.auto_repair,
@@ -470,11 +472,29 @@ impl MemberContext {
                 self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
             resources.log_bytes = self.data.log_bytes();
             resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
-            let config =
-                host::Config { force_new_cluster, scratch: Some(self.repair_scratch()), ..base };
+            let (scratch, revision_raise) = (Some(self.repair_scratch()), self.revision_raise());
+            let config = host::Config { force_new_cluster, revision_raise, scratch, ..base };
             host::start_with(parts, config, peers, resources)
         };
         Ok((handle.map_err(MemberFailure::Stopped)?, peer_services))
+    }
+
+    /// Returns how a forced start raises the revision, if it does. A full disk must not prevent a
+    /// recovery, so it continues if the history cannot be saved.
+    fn revision_raise(&self) -> Option<RevisionRaise> {
+        let data_dir = self.config.data_dir.clone();
+        let save_history =
+            Arc::new(move |state: &Published| match save_history(&data_dir, state) {
+                Ok(path) => info!(
+                    "path" = %path.display(),
+                    "saved the key history for `etcdctl rollback --from-snapshot`; delete the file \
+                     when you no longer need it"
+                ),
+                Err(error) => {
+                    warn!("error" = %error, "discarding the key history without saving it")
+                }
+            });
+        self.config.cluster.force_raises_revision().then_some(RevisionRaise { save_history })
     }
 
     fn journaling_config(&self) -> Option<JournalingConfig> {

@@ -192,6 +192,9 @@ impl StartupDriver<'_> {
             Effect::FindTimelines(urls) => {
                 return Ok(recovery_effects::find_timelines(ctx, urls).await?);
             }
+            Effect::AskSourceCluster(urls) => {
+                return Ok(recovery_effects::ask_source_cluster(ctx, urls).await);
+            }
             Effect::CheckQuorumLost => return Ok(recovery_effects::check_quorum_lost(ctx).await),
             Effect::LogForce(old_commit) => {
                 log_lines::forced_new_cluster(&self.running().handle, old_commit)

@@ -17,6 +17,7 @@ use lifecycle::MemberView;
 use lifecycle::fencing::{RestoreScope, TimelineRecord, TimelineReport};
 use lifecycle::timeline_monitor::{Effect, Event, MonitorObservation, TimelineMonitor};
 use proto::ApplyRule;
+use state::Members;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
@@ -76,6 +77,17 @@ impl MonitorTask {
         Event::Observed(Box::new(MonitorObservation { view, leader, machine_urls }))
     }
 
+    async fn read_memberships(&self) -> Vec<Arc<Members>> {
+        let handle = self.handle.clone();
+        let read = run_blocking(&self.ctx, move |_| {
+            let read = handle.logged_memberships().transpose();
+            read.map_err(|error| Error::DataDir(error.to_string()))
+        });
+        let read =
+            read.await.inspect_err(|error| warn!("error" = %error, "failed to read the log"));
+        read.ok().flatten().unwrap_or_default()
+    }
+
     fn send(&self, request: Effect) -> BoxFuture<'_, Option<Event>> {
         async move {
             Some(match request {
@@ -85,6 +97,7 @@ impl MonitorTask {
                     Event::Dialed(url, report)
                 }
                 Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
+                Effect::ReadMemberships => Event::MembershipsRead(self.read_memberships().await),
                 Effect::Announce(url) => {
                     // Omit the IDs of removed members, because the request size is limited. The
                     // receiver needs them only for fencing, and an announcement never fences a
@@ -93,7 +106,7 @@ impl MonitorTask {
                     peer_client::announce_timeline(&url, &report, &self.ctx.dialer()).await;
                     return None;
                 }
-                effect => unreachable!("{effect:?} is not a network request"),
+                effect => unreachable!("{effect:?} is not a request"),
             })
         }
         .boxed()

@@ -302,7 +302,9 @@ pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
         }
     }
     cluster.token.push('r');
-    let restore = format!("snapshot restore backup.db {}", cluster.identity_flags().join(" "));
+    // The clients compare the restored state with the history at the saved revision.
+    let identity = cluster.identity_flags().join(" ");
+    let restore = format!("snapshot restore backup.db --bump-revision=0 {identity}");
     if cluster.database.is_some() {
         cluster.etcdutl(&restore).expect("the backup is restored");
     } else {

@@ -12,7 +12,7 @@
 //! | No member drops acknowledged writes itself. | `replicate`, `check_removal_claims`, `starts` |
 //! | Two serving timelines that reach each other are reported. | `monitors` |
 //! | A force stops the old cluster, and a restore stops no working one. | `monitors`, `starts` |
-//! | A leftover force flag takes effect if, and only if, no other voter responds. | `monitors` |
+//! | A leftover force flag takes effect exactly if the one other voter is silent. | `monitors` |
 //! | Each backup restores a state that existed, and is retained long enough. | `target` |
 //! | Production can always back up, and no writer deletes another's backups. | `target` |
 
@@ -120,7 +120,7 @@ struct MemberProcess {
     backup_timer: VersionTimer,
     /// The step at which the process started.
     started_at: u64,
-    /// Whether the member has a leftover force flag, and other voters of which none has responded
+    /// Whether the member has a leftover force flag, and one other voter, which has not responded
     /// yet.
     must_force_if_alone: bool,
     /// The peer URLs at which it reports a conflict.

@@ -198,7 +198,8 @@ fn a_lost_member_is_replaced_and_a_forced_start_recovers_from_quorum_loss() {
 
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["quorum-lost"]);
-    report.restart_all("quorum-lost", "--force-new-cluster", &mut cluster);
+    let force = report.command("quorum-lost", "--force-new-cluster-on", &[("NAME", "m0")]);
+    restart(&mut cluster.members[0], &force);
     Report::wait_for(&etcdctl, &[], &["!quorum-lost", "!member-down"]);
     assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
 }

@@ -11,7 +11,7 @@ use std::thread;
 
 use integration::{Cluster, Etcdctl, Member, Server, Tools, WAIT_MAX, eventually, succeed};
 
-use crate::timelines::{CONFLICT, FORCE, wait_for_timeline};
+use crate::timelines::{FORCE, RESTORED_ALONE, wait_for_timeline};
 
 /// Without this flag, each membership change would wait five seconds for a healthy cluster.
 const FLAGS: &[&str] = &["--strict-reconfig-check=false"];
@@ -201,10 +201,9 @@ impl RunbookCluster {
 
     fn restore_alone(&mut self, at: usize) {
         self.restore(at, &self.cluster.members[at].initial_cluster_entry());
-        // On a busy machine, the next step could stop the other members before they have detected
-        // this one's new timeline.
+        // Otherwise a member that is only slow to start would pass for one that waits.
         if self.member(at).server().is_etcdd() && self.cluster.running().len() > 1 {
-            self.member(at).wait_for_log(&[CONFLICT]);
+            self.member(at).wait_for_log(&[RESTORED_ALONE]);
         }
     }
 

@@ -15,13 +15,16 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use recovery::TimelineId;
+use tracing::warn;
 
-use super::{Lifecycle, exit};
+use super::{Lifecycle, PROBE_INTERVAL, exit};
 use crate::effect::{Effect, ExitAction, FailureCause, StartRefusal};
 use crate::facts::{LogSummary, MemberView};
 use crate::fencing::{DataExtent, TimelineRecord, TimelineReport, log_conflict};
 use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryInputs};
+use crate::source_cluster::SourceResponse;
 use crate::stop::StopReason;
+use crate::wait::WaitReason;
 
 impl Lifecycle {
     /// Enables forced starts and fencing. The inputs decide
@@ -136,11 +139,9 @@ impl Lifecycle {
         if inputs.force.last_start == LastStart::Unfinished {
             return vec![refuse(reason)];
         }
-        let later_starts = if inputs.flag.as_ref().is_some_and(|flag| flag.is_one_shot) {
-            format!("later starts ignore it without --force-new-cluster-again={token}")
-        } else {
-            "later starts force only if no voter on this member's timeline responds".into()
-        };
+        let later_starts = format!(
+            "later starts treat it as a leftover without --force-new-cluster-again={token}"
+        );
         vec![Effect::SaveForce(next_record.clone()), refuse(format!("{reason}; {later_starts}"))]
     }
 
@@ -164,6 +165,49 @@ impl Lifecycle {
         record.set_fence(fence.clone());
         let refusal = StartRefusal::Fenced(Box::new(fence));
         vec![Effect::SaveTimeline(Box::new(record)), exit(Some(refusal), ExitAction::Fail)]
+    }
+
+    /// Returns the request to the [source cluster](crate::source_cluster), if this member was
+    /// restored alone and has not run yet.
+    pub(super) fn ask_source_cluster(&self) -> Option<Effect> {
+        let inputs = &self.force_plan.as_ref()?.inputs;
+        let source = inputs.timeline.source.as_ref()?;
+        let urls = source.urls_to_ask(&Vec::from_iter(inputs.peer_urls.split(',')));
+        (self.log?.is_restored() && !urls.is_empty()).then_some(Effect::AskSourceCluster(urls))
+    }
+
+    pub(super) fn on_source_responded(&mut self, responses: &[SourceResponse]) -> Vec<Effect> {
+        let inputs = &mut self.force_plan_mut().inputs;
+        let (stored, own_urls) =
+            (inputs.timeline.clone(), Vec::from_iter(inputs.peer_urls.split(',')));
+        let source = inputs.timeline.source.as_mut().expect("the source cluster was asked");
+        let Some(url) = source.find_blocker(&own_urls, responses) else {
+            return self.restart_from(self.log.expect("the log is open"));
+        };
+        let save = (inputs.timeline != stored)
+            .then(|| Effect::SaveTimeline(Box::new(inputs.timeline.clone())));
+        let wait = WaitReason::SourceCluster(url.into());
+        if !matches!(self.wait_reason, Some(WaitReason::SourceCluster(_))) {
+            warn!(
+                "remote-peer-url" = url,
+                "remedy" = wait.remedy(),
+                "this member was restored alone, but the cluster of its snapshot still works"
+            );
+        }
+        self.wait_reason = Some(wait);
+        let again = [Some(Effect::Pause(PROBE_INTERVAL)), self.ask_source_cluster()];
+        [save].into_iter().chain(again).flatten().collect()
+    }
+
+    /// Returns the token for `--force-new-cluster-again`, if this start has a repeated flag.
+    pub(super) fn force_token(&self) -> Option<String> {
+        let ForcePlan { inputs, next_record, .. } = self.force_plan.as_ref()?;
+        match &next_record.last_start {
+            kept @ LastStart::WithFlag { token, .. } if *kept == inputs.force.last_start => {
+                Some(token.clone())
+            }
+            _ => None,
+        }
     }
 
     /// Returns the effects that run a member with existing data.

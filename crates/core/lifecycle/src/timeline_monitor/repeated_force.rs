@@ -1,14 +1,17 @@
 //! Decides whether `--force-new-cluster` takes effect when the previous start also had the flag.
 //!
 //! The flag may be a leftover, so the member starts normally, and waits for the other voters. It
-//! forces a new cluster only if none of them responds.
+//! forces a new cluster only if there is exactly one, which does not respond. Two or more could
+//! have acknowledged writes without this member.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::mem;
 use core::time::Duration;
 
-use state::Member;
+use state::{Member, Members};
 use tracing::warn;
 use units::NodeId;
 
@@ -21,6 +24,8 @@ use crate::force::REPEATED_FLAG_TIMEOUT;
 pub(super) enum ForceProgress {
     /// The member is still waiting for the other voters.
     Waiting,
+    /// No other voter has responded, so the decision needs the memberships in the log.
+    NeedsMemberships,
     /// The flag is treated as a leftover, and has no effect.
     Ignored,
     /// No other voter has responded in time, so the flag takes effect.
@@ -39,6 +44,9 @@ pub(super) struct RepeatedForce {
     /// the member list at the first observation.
     recorded_voter_urls: Vec<String>,
     responded: BTreeSet<NodeId>,
+    has_requested_memberships: bool,
+    /// The applied member list, and the list after each unapplied membership entry.
+    pub(super) memberships: Option<Vec<Arc<Members>>>,
 }
 
 impl RepeatedForce {
@@ -47,6 +55,8 @@ impl RepeatedForce {
             first_members: None,
             recorded_voter_urls: record.voters.clone(),
             responded: BTreeSet::new(),
+            has_requested_memberships: false,
+            memberships: None,
         }
     }
 
@@ -86,13 +96,32 @@ impl RepeatedForce {
             "this member is the only voter"
         } else if observed.leader.is_some() || voters.iter().any(is_newly_added) {
             "this member has had a quorum"
-        } else if voters.iter().all(has_timed_out) {
-            warn!("no other voter has responded, so --force-new-cluster acts again");
-            return ForceProgress::Due;
-        } else {
+        } else if !voters.iter().all(has_timed_out) {
             return ForceProgress::Waiting;
+        } else if !mem::replace(&mut self.has_requested_memberships, true) {
+            return ForceProgress::NeedsMemberships;
+        } else {
+            let Some(memberships) = &self.memberships else { return ForceProgress::Waiting };
+            if is_one_of_two_voters(observed.view.identity.node, memberships) {
+                warn!("the other voter has not responded, so --force-new-cluster acts again");
+                return ForceProgress::Due;
+            }
+            "the other voters may have writes that this member lacks"
         };
         warn!("reason" = reason, "ignoring --force-new-cluster; remove the flag");
         ForceProgress::Ignored
     }
+}
+
+/// Returns whether `own` is a voter in all `memberships`, which together have one more voter. The
+/// other members may have applied any of them.
+fn is_one_of_two_voters(own: NodeId, memberships: &[Arc<Members>]) -> bool {
+    let mut voters = BTreeSet::new();
+    for members in memberships {
+        if members.current.get(&own).is_none_or(|member| member.is_learner) {
+            return false;
+        }
+        voters.extend(members.current.values().filter(|it| !it.is_learner).map(|it| it.id));
+    }
+    voters.len() == 2
 }

@@ -106,13 +106,45 @@ fn a_restore_coexists_only_if_a_quorum_confirms_a_read_after_the_report() {
     }
 }
 
+fn memberships(lists: &[&[u64]]) -> Event {
+    let members = |ids: &&[u64]| {
+        let Event::Observed(mut observed) = observed(ids, None) else { unreachable!() };
+        Arc::make_mut(&mut observed.view.members).current.retain(|id, _| ids.contains(&id.0));
+        observed.view.members
+    };
+    Event::MembershipsRead(lists.iter().map(members).collect())
+}
+
 #[test]
 fn a_paused_member_pings_again_before_it_forces() {
     let no_response = || Event::Pinged(NodeId(2), false);
     let paused = || vec![(0, observed(&[2], None)), (30, no_response())];
-    let then = |event| first_stop(ForceTiming::IfAlone, [paused(), vec![(31, event)]].concat());
+    let then = |event| {
+        let resumed = vec![(31, event), (31, memberships(&[&[1, 2]]))];
+        first_stop(ForceTiming::IfAlone, [paused(), resumed].concat())
+    };
     assert_eq!(then(no_response()), Some((31, Effect::Stop(StopReason::ForceDue))));
     assert_eq!(then(Event::Pinged(NodeId(2), true)), None);
+}
+
+#[test]
+fn a_repeated_flag_acts_only_with_one_other_voter_in_the_state_and_the_log() {
+    for (lists, acts) in [
+        (&[&[1, 2][..]][..], true),
+        (&[&[1, 2], &[1]], true),
+        (&[&[1, 2, 3]], false),
+        (&[&[1, 2], &[1, 2, 3]], false),
+        (&[&[1, 2, 3], &[1, 2]], false),
+        (&[&[1, 2], &[2]], false),
+        (&[], false),
+    ] {
+        let others = lists.first().map_or(&[2][..], |applied| &applied[1..]);
+        let silent = others.iter().map(|id| Event::Pinged(NodeId(*id), false));
+        let round = || [observed(others, None)].into_iter().chain(silent.clone());
+        let mut events = Vec::from_iter((0..20).flat_map(|at| round().map(move |it| (at, it))));
+        events.push((20, memberships(lists)));
+        assert_eq!(first_stop(ForceTiming::IfAlone, events).is_some(), acts, "{lists:?}");
+    }
 }
 
 #[test]
@@ -121,7 +153,8 @@ fn a_learner_ignores_a_repeated_force_new_cluster_flag() {
     Arc::make_mut(&mut learner.view.members).current.get_mut(&NodeId(1)).unwrap().is_learner = true;
     let at_second =
         |at| [(at, Event::Observed(learner.clone())), (at, Event::Pinged(NodeId(2), false))];
-    assert_eq!(first_stop(ForceTiming::IfAlone, (0..20).flat_map(at_second).collect()), None);
+    let events = (0..20).flat_map(at_second).chain([(20, memberships(&[&[1, 2]]))]);
+    assert_eq!(first_stop(ForceTiming::IfAlone, events.collect()), None);
 }
 
 #[test]
@@ -130,6 +163,7 @@ fn a_voter_that_is_added_during_the_wait_is_not_removed() {
     events.extend(
         (1..20).flat_map(|at| [(at, observed(&[2], None)), (at, Event::Pinged(NodeId(2), false))]),
     );
+    events.push((20, memberships(&[&[1, 2]])));
     assert_eq!(first_stop(ForceTiming::IfAlone, events), None);
 }
 

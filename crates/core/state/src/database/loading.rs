@@ -27,7 +27,8 @@ use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
 use prost::Message;
 use proto::autopilotpb::Registry;
 use proto::limits::{LimitChange, LimitList, RECORD_KEY};
-use recovery::ForkCause;
+use recovery::Timeline;
+use recovery::safe_revision::{self, SafeRevision};
 use units::{LeaseId, NodeId, Position, Revision};
 
 use super::{
@@ -165,6 +166,27 @@ impl DatabaseFile<'_> {
         self.read_value(CLUSTER, CLUSTER_VERSION, |text| str::from_utf8(text).ok()?.parse().ok())
     }
 
+    /// Reads the timeline. It is unknown if the file has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is damaged.
+    pub fn timeline(&self) -> Result<Timeline, Fault> {
+        Ok(self.read_value(TIMELINE, tables::TIMELINE, timeline::parse)?.unwrap_or_default())
+    }
+
+    /// Reads the [safe revision](safe_revision), if the file records one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file is damaged.
+    pub fn safe_revision(&self) -> Result<Option<SafeRevision>, Fault> {
+        let Some(record) = (self.bucket)(safe_revision::BUCKET)?.next() else { return Ok(None) };
+        let (key, value) = record?;
+        let malformed = || self.damaged(safe_revision::BUCKET, &key, "it is malformed");
+        SafeRevision::from_record(&key, &value).map(Some).ok_or_else(malformed)
+    }
+
     /// Reads the current and removed members.
     ///
     /// # Errors
@@ -217,14 +239,8 @@ pub fn load(
     {
         loader.batch.tables_mut().put(tables::CLUSTER, tables::REGISTRY, registry.encode_to_vec());
     }
-    if let Some(saved_timeline) = file.read_value(TIMELINE, tables::TIMELINE, timeline::parse)? {
-        loader.batch.tables_mut().put(
-            tables::CLUSTER,
-            tables::TIMELINE,
-            saved_timeline.to_string().into_bytes(),
-        );
-    }
     destination.replace(&mut loader)?;
+    set_timeline(destination, &file.timeline()?)?;
     load_limits(file, destination)
 }
 
@@ -273,22 +289,26 @@ pub fn set_members(
     destination.write(overlay.into_batch())
 }
 
-/// Starts a new timeline (an ID for one history of a cluster) that branches off the one in the
-/// loaded file, if the file had one. This lets members tell the restored cluster from the original.
-/// Call this before [`bump_revision`].
+/// Returns the revision of the state in an engine.
 ///
 /// # Errors
 ///
 /// Fails if the storage engine does.
-pub fn fork_timeline(backend: &dyn Backend, bump_amount: u64) -> Result<(), Fault> {
-    let revision = Snapshot::open(backend.view())?.revision();
-    let forked =
-        timeline::open(&*backend.view())?.fork(revision.0, ForkCause::Restored(bump_amount));
-    if forked.is_unknown() {
+pub fn revision(backend: &dyn Backend) -> Result<Revision, Fault> {
+    Ok(Snapshot::open(backend.view())?.revision())
+}
+
+/// Sets the timeline of a state that was just [loaded](load), unless `timeline` is unknown.
+///
+/// # Errors
+///
+/// Fails if the storage engine does.
+pub fn set_timeline(backend: &dyn Backend, timeline: &Timeline) -> Result<(), Fault> {
+    if timeline.is_unknown() {
         return Ok(());
     }
     let mut overlay = Overlay::new(backend.view());
-    overlay.put(tables::CLUSTER, tables::TIMELINE, forked.to_string().into_bytes());
+    overlay.put(tables::CLUSTER, tables::TIMELINE, timeline.to_string().into_bytes());
     backend.write(overlay.into_batch())
 }
 

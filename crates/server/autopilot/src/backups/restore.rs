@@ -3,8 +3,7 @@
 //! The *target* is the directory or bucket to which the cluster saves its backups. The restore
 //! reads from the target, unless the flags select a separate *source*.
 //!
-//! The restore bumps the revision above any that clients may have seen, so that their caches and
-//! watches notice the lost writes.
+//! The restored cluster continues at a [safe revision](safe_revision).
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +15,7 @@ use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::SnapshotRestore;
 use datadir::{ChosenStores, Parts, StateCopy};
 use jiff::{Timestamp, ZonedDateTime};
-use recovery::ForkCause;
+use recovery::{ForkCause, safe_revision};
 use state::Member;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -27,19 +26,6 @@ use super::target::{newest, open, open_to_restore, recreate_directory, run_on_th
 
 /// How often a restore reports its progress. A shorter restore reports none.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The start of 2026. A restored cluster's revision is the number of microseconds since then. No
-/// cluster writes as often as once per microsecond, so a later restore always starts at a higher
-/// revision, even if it knows nothing about an earlier restore.
-const BUMP_EPOCH: Timestamp = Timestamp::constant(1_767_225_600, 0);
-
-/// One revision per microsecond.
-const BUMP_PER_SECOND: u64 = 1_000_000;
-
-/// The revision bump that Kubernetes recommends. It is the fallback if a backup's revision is
-/// already above the clock-based revision, for example because the clock is wrong.
-/// [`BUMP_PER_SECOND`] is added for each second of the backup's age.
-const BUMP_MIN: u64 = 1_000_000_000;
 
 /// The TTL in seconds for a lease that is missing from the backups. `etcdctl backup restore` uses
 /// the same default.
@@ -159,7 +145,7 @@ pub async fn restore(
         cluster: initial_cluster.collect::<Vec<_>>().join(","),
         token: pki::new_secret(),
         skips_hash_check: false,
-        bump: BUMP_MIN,
+        bump: None,
     };
     let settings = config.cluster.autopilot.restore.clone();
     let (is_interactive, (stage, stage_receiver)) =
@@ -171,7 +157,9 @@ pub async fn restore(
         let (restored, highest_revision) =
             write_snapshot(&backups, &settings, &scratch, &report_stage).await?;
         let RestoreOutcome { backup, revision, .. } = restored;
-        restore.bump = revision_bump(Timestamp::now(), backup.time, revision, highest_revision);
+        let (now_s, highest) = (Timestamp::now().as_second(), highest_revision.max(revision));
+        let safe = safe_revision::choose(now_s, highest, backup.time.as_second());
+        restore.bump = Some(safe.abs_diff(revision));
         let written = restore
             .run_allowing_existing_wal_dir(&stores, &mut |step| report_stage(step.to_string()));
         written?;
@@ -192,25 +180,6 @@ pub async fn restore(
             Err(_) if is_interactive => eprintln!("Restoring for {seconds} s: {stage}"),
             Err(_) => info!("seconds" = seconds, "stage" = stage, "still restoring"),
         }
-    }
-}
-
-/// Returns the amount to add to `revision`, which was backed up at `saved_at`. The bumped revision
-/// also exceeds `highest_backed_up`, the highest revision in any backup, because clients may have
-/// seen that revision.
-fn revision_bump(
-    now: Timestamp,
-    saved_at: Timestamp,
-    revision: i64,
-    highest_backed_up: i64,
-) -> u64 {
-    let micros_since =
-        |time| now.duration_since(time).as_secs().max(0).unsigned_abs() * BUMP_PER_SECOND;
-    let (revision, highest) =
-        (revision.unsigned_abs(), highest_backed_up.max(revision).unsigned_abs());
-    match micros_since(BUMP_EPOCH) {
-        clock_revision if clock_revision > highest => clock_revision - revision,
-        _ => highest - revision + BUMP_MIN + micros_since(saved_at),
     }
 }
 
@@ -309,32 +278,4 @@ fn source_config(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig 
 
 fn flag_prefix(config: &RestoreConfig) -> &'static str {
     if config.is_interactive { "--" } else { "--autopilot-restore-" }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_later_restore_gets_a_higher_revision_even_from_a_newer_backup() {
-        let day = |number| BUMP_EPOCH + Duration::from_hours(24) * number;
-        let first = 10 + revision_bump(day(30), day(20), 10, 10);
-        let second = 20 + revision_bump(day(30) + Duration::from_secs(1), day(29), 20, 20);
-        assert!(first < second, "{first} {second}");
-
-        let seen_revision = second.cast_signed() + 5;
-        let third = second
-            + revision_bump(
-                day(30) + Duration::from_secs(2),
-                day(30),
-                seen_revision - 5,
-                seen_revision,
-            );
-        let fourth = 10 + revision_bump(day(30) + Duration::from_secs(3), day(20), 10, 10);
-        assert!(
-            seen_revision.unsigned_abs() < third && third < fourth,
-            "{seen_revision} {third} {fourth}"
-        );
-        assert_eq!(revision_bump(Timestamp::UNIX_EPOCH, day(20), 10, 15), BUMP_MIN + 5);
-    }
 }

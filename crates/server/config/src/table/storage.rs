@@ -112,7 +112,7 @@ pub(super) const RECOVERY: &[FlagDefinition] = &[
         "force-new-cluster-on",
         SettingType::Text,
         "",
-        "like --force-new-cluster, on the member NAME only; NAME@ID acts once for each ID",
+        "force the member NAME only, and raise its revision; NAME@ID acts once for each ID",
     ),
     flag(
         "force-new-cluster-again",

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use backend::{Backend, Fault};
 use bolt::{BoltReader, BoltWriter};
 use bytes::Bytes;
+use recovery::safe_revision::{self, SafeRevision};
 use state::database::{
     self, BucketRecords, DumpItem, KEY, LIMITS, META, MixedClusterState, REGISTRY, STORAGE_VERSION,
     TIMELINE, V2,
@@ -259,9 +260,21 @@ pub(super) fn write(
 pub(super) fn dump(
     path: &Path,
     published: &Published,
+    mut safe_revision: Option<SafeRevision>,
     on_progress: ProgressFn<'_>,
 ) -> Result<u64, Error> {
-    let records = write_items(path, on_progress, |visit| database::dump(published, visit))?;
+    let records = write_items(path, on_progress, |visit| {
+        database::dump(published, &mut |item| {
+            // The buckets of a file are sorted by name.
+            if matches!(item, DumpItem::BucketStart(name) if name > safe_revision::BUCKET)
+                && let Some((key, value)) = safe_revision.take().map(SafeRevision::to_record)
+            {
+                visit(DumpItem::BucketStart(safe_revision::BUCKET))?;
+                visit(DumpItem::Record(&key, &value))?;
+            }
+            visit(item)
+        })
+    })?;
     BoltDatabase::open(path)?.compare(published, on_progress)?;
     Ok(records)
 }

@@ -25,8 +25,9 @@ pub struct JournalRestore {
     pub scratch: PathBuf,
     /// Whether to accept a file whose SHA-256 is missing or wrong.
     pub skips_hash_check: bool,
-    /// The amount to add to the revision. If it is not 0, all older revisions are compacted.
-    pub bump: u64,
+    /// The amount to add to the revision. If it is not 0, all older revisions are compacted. `None`
+    /// raises the revision to the file's [safe revision](recovery::safe_revision), if it has one.
+    pub bump: Option<u64>,
 }
 
 /// The cluster that a [`JournalRestore`] has created.
@@ -63,7 +64,7 @@ impl JournalRestore {
             TargetDir::create(&self.scratch.join(format!("restore-{:x}", random_id())), &[])?;
         let (checkpoint, revision) = target.undo_on_error(|| {
             let backend = file.load(&database, (stores, &target), on_progress)?;
-            let machine = bootstrap_state(&backend, &Members::default(), self.bump)?;
+            let machine = bootstrap_state(&backend, &database, &Members::default(), self.bump)?;
             let published = machine.published();
             Ok((store_checkpoint(journal, published)?, published.snapshot.revision().0))
         })?;

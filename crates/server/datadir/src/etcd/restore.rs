@@ -14,7 +14,9 @@ use std::sync::atomic::Ordering;
 use backend::Backend;
 use bolt::digest;
 use lifecycle::fencing::TimelineRecord;
+use lifecycle::source_cluster::SourceCluster;
 use raftlog::Identity;
+use recovery::{ForkCause, TimelineId};
 use state::{CommonVersion, Level, Machine, Member, Members, database};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use urls::{Url, Urls, ids};
@@ -56,8 +58,9 @@ pub struct SnapshotRestore {
     pub token: String,
     /// Whether to accept a file whose SHA-256 is missing or wrong.
     pub skips_hash_check: bool,
-    /// The amount to add to the revision. If it is not 0, all older revisions are compacted.
-    pub bump: u64,
+    /// The amount to add to the revision. If it is not 0, all older revisions are compacted. `None`
+    /// raises the revision to the file's [safe revision](recovery::safe_revision), if it has one.
+    pub bump: Option<u64>,
 }
 
 /// Returns the initial members of a new cluster, sorted by ID.
@@ -141,7 +144,7 @@ impl SnapshotRestore {
         let target = TargetDir::create(&self.data_dir, &[])?;
         let written = target.undo_on_error(|| {
             let backend = file.load(&database, (stores, &target), on_progress)?;
-            self.write(backend, (identity, &members), (stores, &target))
+            self.write((backend, &database), (identity, &members), (stores, &target))
         });
         if written.is_err() {
             // Remove the parents that this call created, unless another process has used them.
@@ -163,11 +166,15 @@ impl SnapshotRestore {
     /// target as finished.
     fn write(
         &self,
-        backend: Arc<dyn Backend>,
+        (backend, file): (Arc<dyn Backend>, &BoltDatabase),
         (identity, members): (Identity, &Members),
         (stores, target): (&ChosenStores, &TargetDir),
     ) -> Result<(), Error> {
-        let machine = bootstrap_state(&backend, members, self.bump)?;
+        let mut record = TimelineRecord::default();
+        if members.current.len() == 1 {
+            record.source = SourceCluster::of(&file.file().timeline()?, &file.file().members()?);
+        }
+        let machine = bootstrap_state(&backend, file, members, self.bump)?;
         backend.sync()?;
         let default_log_dir = || target.member.join(log_dir_name(&stores.names.log));
         let log_dir = self.wal_dir.clone().unwrap_or_else(default_log_dir);
@@ -185,8 +192,8 @@ impl SnapshotRestore {
         // The log may be outside the target, so `undo_on_error` does not remove it. Remove it here
         // on failure. An earlier failure must not do so, because the log might then belong to
         // another member.
-        let written =
-            initialized.and_then(|()| write_state_files(&target.member, &log_dir, applied));
+        let written = initialized
+            .and_then(|()| write_state_files(&target.member, &log_dir, applied, &record));
         let finished = written.and_then(|()| target.finish(&stores.names));
         finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))
     }
@@ -231,11 +238,16 @@ impl SnapshotRestore {
 /// Writes the files `high-water-mark`, `timeline.json` and `stopped` in `member`, which the member
 /// would otherwise create later. If the restored directory is copied over an old one, they
 /// overwrite the old member's files, which describe a different history.
-fn write_state_files(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
+fn write_state_files(
+    member: &Path,
+    log: &Path,
+    applied: Index,
+    record: &TimelineRecord,
+) -> Result<(), Error> {
     home::HighWaterMark::at(member).raise(applied.0)?;
     let write = || {
         let timeline = fs::File::create(member.join(TIMELINE_FILE))?;
-        serde_json::to_writer(&timeline, &TimelineRecord::default())?;
+        serde_json::to_writer(&timeline, record)?;
         timeline.sync_all()?;
         clean_stop::write(member, log, applied)
     };
@@ -289,12 +301,13 @@ impl SnapshotFile<'_> {
     }
 }
 
-/// Makes a loaded engine the initial state of a new cluster with these members, and adds `bump` to
-/// its revision.
+/// Makes an engine that was loaded from `file` the initial state of a new cluster with these
+/// members. `bump` is as in [`SnapshotRestore::bump`].
 pub(super) fn bootstrap_state(
     backend: &Arc<dyn Backend>,
+    file: &BoltDatabase,
     members: &Members,
-    bump: u64,
+    bump: Option<u64>,
 ) -> Result<Machine, Error> {
     // As in etcd, the log continues as if one entry had added each member. The index is at least 1,
     // because 0 means an empty engine.
@@ -304,7 +317,16 @@ pub(super) fn bootstrap_state(
     let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
-    database::fork_timeline(&**backend, bump)?;
+    let (revision, mut parent) = (database::revision(&**backend)?.0, file.file().timeline()?);
+    let recorded = if bump.is_none() { file.file().safe_revision()? } else { None };
+    let mut bump = bump.unwrap_or(0);
+    if let Some(recorded) = recorded.filter(|recorded| recorded.applies_to(revision)) {
+        bump = recorded.safe.abs_diff(revision);
+        // Each run of `backup restore` chooses another safe revision, and only timelines keep
+        // members at different revisions apart. So give a file without a timeline its own.
+        parent = parent.or_id(TimelineId(recorded.safe.cast_unsigned()));
+    }
+    database::set_timeline(&**backend, &parent.fork(revision, ForkCause::Restored(bump)))?;
     if bump > 0 && database::bump_revision(&**backend, bump)?.is_none() {
         let text = format!("--bump-revision={bump}: the revision would be too large");
         return Err(Error::DataDir(text));

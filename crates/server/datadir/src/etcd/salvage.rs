@@ -10,7 +10,7 @@ use state::Machine;
 use units::{Entry, Index, Time};
 
 use super::is_used_by_etcd;
-use super::save::{LEARNERS_MAX, SnapshotSave};
+use super::save::{LEARNERS_MAX, SnapshotSave, safe_revision_of};
 use crate::convert::{StoppedMember, log_site};
 use crate::log::for_each_chunk;
 use crate::progress::ProgressFn;
@@ -117,7 +117,9 @@ impl DamagedCopy<'_> {
             )));
         }
         machine::finish_compaction(&mut machine)?;
-        let saved = self.save.write(machine.published(), self.target, on_progress)?;
+        let safe_revision = Some(safe_revision_of(machine.published()));
+        let saved =
+            self.save.write(machine.published(), safe_revision, self.target, on_progress)?;
         Ok(SalvageReport {
             revision: saved.revision,
             index: saved.index,

@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bolt::digest::Hasher;
+use recovery::safe_revision::{self, SafeRevision};
 use state::Published;
 use units::Index;
 
@@ -74,7 +76,7 @@ impl SnapshotSave {
                 let import =
                     EtcdImport::load(root, &source, (&stores, LEARNERS_MAX), target, on_progress)?;
                 let (machine, _) = import.replay_log()?;
-                self.write(machine.published(), target, on_progress)
+                self.write(machine.published(), None, target, on_progress)
             });
         }
         let member = StoppedMember::find(parts, root, self.wal_dir.as_deref())?;
@@ -86,7 +88,7 @@ impl SnapshotSave {
             let outdated_log = is_log_stale.then(|| source.log().to_owned());
             Ok(SavedSnapshot {
                 outdated_log,
-                ..self.write(machine.published(), target, on_progress)?
+                ..self.write(machine.published(), None, target, on_progress)?
             })
         })
     }
@@ -124,22 +126,35 @@ impl SnapshotSave {
     pub(super) fn write(
         &self,
         published: &Published,
+        safe_revision: Option<SafeRevision>,
         target: &TargetDir,
         on_progress: ProgressFn<'_>,
     ) -> Result<SavedSnapshot, Error> {
         if published.applied.index == Index(0) {
             return Err(Error::DataDir(format!("{} holds no data", self.data_dir.display())));
         }
-        let path = target.scratch.join(DB);
-        database::dump(&path, published, on_progress)?;
-        let renamed = append_digest(&path).and_then(|()| fs::rename(&path, &self.file));
-        renamed.map_err(|error| io_error("writing", &self.file, &error))?;
+        let draft = target.scratch.join(DB);
+        database::dump(&draft, published, safe_revision, on_progress)?;
+        finish_file(&draft, &self.file)?;
         Ok(SavedSnapshot {
             revision: published.snapshot.revision().0,
             index: published.applied.index.0,
             outdated_log: None,
         })
     }
+}
+
+/// Returns a safe revision for a state that may lack writes which clients have seen.
+pub(super) fn safe_revision_of(published: &Published) -> SafeRevision {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let (now_s, saved) = (since_epoch.as_secs().cast_signed(), published.snapshot.revision().0);
+    SafeRevision { saved, safe: safe_revision::choose(now_s, saved, now_s) }
+}
+
+/// Appends the SHA-256 to the database in `draft`, and renames it to `file`.
+pub(super) fn finish_file(draft: &Path, file: &Path) -> Result<(), Error> {
+    let renamed = append_digest(draft).and_then(|()| fs::rename(draft, file));
+    renamed.map_err(|error| io_error("writing", file, &error))
 }
 
 fn append_digest(path: &Path) -> io::Result<()> {

@@ -463,7 +463,7 @@ fn a_restore_loads_an_intact_file_and_cleans_up_after_a_damaged_one() {
         cluster: "a=http://127.0.0.1:1".to_owned(),
         token: String::new(),
         skips_hash_check: false,
-        bump: 0,
+        bump: None,
     };
     let run = |file: &[u8]| {
         fs::write(&restore.snapshot, file).unwrap();

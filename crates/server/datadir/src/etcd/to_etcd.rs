@@ -195,7 +195,7 @@ impl<'a> EtcdExport<'a> {
         let records = if is_mixed {
             database::dump_mixed(&dir.join(DB), published, on_progress)?
         } else {
-            database::dump(&dir.join(DB), published, on_progress)?
+            database::dump(&dir.join(DB), published, None, on_progress)?
         };
         snap::write(&dir, published)?;
         sync_dir(&dir)?;

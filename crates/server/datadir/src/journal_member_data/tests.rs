@@ -82,7 +82,7 @@ impl Fixture {
         assert_eq!((report.revision, report.outdated_log), (2, None));
         let scratch = self.temp_dir.path().join("scratch");
         fs::create_dir(&scratch).unwrap();
-        JournalRestore { snapshot: file, scratch, skips_hash_check: false, bump: 0 }
+        JournalRestore { snapshot: file, scratch, skips_hash_check: false, bump: None }
     }
 }
 
@@ -204,7 +204,7 @@ fn tools_read_the_directory_but_do_not_convert_it() {
 #[test]
 fn a_restore_creates_a_memberless_cluster_and_a_second_restore_fails() {
     let (fixture, mut journal) = (Fixture::with_data(), Memory::default());
-    let restore = JournalRestore { bump: 10, ..fixture.save_snapshot() };
+    let restore = JournalRestore { bump: Some(10), ..fixture.save_snapshot() };
     let restored = restore.run(&fixture.stores, &mut journal, &mut |_| {}).unwrap();
     let head = journal.head().unwrap().unwrap();
     assert_eq!((head.cluster, restored.revision), (restored.cluster, 12));

@@ -21,7 +21,7 @@ use upkeep::Incident;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::Handle;
-use crate::data_extent::data_extent;
+use crate::data_extent::{data_extent, logged_memberships};
 use crate::error::Error;
 
 /// The maximum number of attempts to change the registry. An attempt is retried only if another
@@ -127,6 +127,15 @@ impl Handle {
     /// is closed. This blocks on disk I/O.
     pub fn data_extent(&self, index: Index) -> Option<Result<DataExtent, ReadError>> {
         self.0.stores.with(|open| data_extent(&self.published(), &*open.reader, index))
+    }
+
+    /// Returns the applied member list, and the list after each unapplied membership entry. Returns
+    /// `None` once the log is closed. This blocks on disk I/O.
+    pub fn logged_memberships(&self) -> Option<Result<Vec<Arc<Members>>, ReadError>> {
+        let learners_max = self.0.config.state.learners_max;
+        self.0
+            .stores
+            .with(|open| logged_memberships(&self.published(), &*open.reader, learners_max))
     }
 
     /// Adds a learner, even while a voter is down.

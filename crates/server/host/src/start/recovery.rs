@@ -14,17 +14,21 @@
 
 use std::sync::Arc;
 
+use backend::Backend;
 use bytes::Bytes;
-use hosting::entropy;
+use hosting::{entropy, unix_ms};
+use machine_etcd::marker;
 use node::encode_change;
 use raftlog::{Opened, ReadError, TermRun};
-use recovery::{ForkCause, TimelineId};
+use recovery::{ForkCause, TimelineId, safe_revision};
 use state::{
-    CommonVersion, Machine, MemberChange, Members, Published, predict_members, with_timeline,
+    CommonVersion, Machine, MemberChange, Members, Published, database, predict_members,
+    with_timeline,
 };
+use tracing::info;
 use units::{Entry, EntryKind, HardState, Index, Position, Term, Time};
 
-use crate::config::Config;
+use crate::config::{Config, RevisionRaise};
 use crate::error::StopReason;
 use crate::log_lines;
 
@@ -75,6 +79,37 @@ pub(crate) fn force_new_cluster(
     } else {
         fork_timeline(opened_log, machine, config, ForkCause::Forced)
     }
+}
+
+/// Raises the revision of a forced member, and marks it as compacted. The engine must hold
+/// `published` durably, and the log must end there.
+///
+/// No entry describes the raise, so this first drops the whole log, and later members get a
+/// snapshot. The timeline's fork keeps the old revision, which is the last one that both sides
+/// share.
+pub(crate) fn raise_revision(
+    opened_log: &mut Opened,
+    backend: &dyn Backend,
+    published: &Published,
+    raise: &RevisionRaise,
+) -> Result<(), StopReason> {
+    let revision = published.snapshot.revision();
+    // If an interrupted start has raised the revision, it has also saved the history.
+    if published.snapshot.compacted() < revision {
+        (raise.save_history)(published);
+    }
+    let marker = marker(published);
+    opened_log.log.install(&marker)?;
+    opened_log.runs.clear();
+    opened_log.marker = marker;
+    let now_s = (unix_ms() / 1000).cast_signed();
+    let bump = safe_revision::choose(now_s, revision.0, now_s).abs_diff(revision.0);
+    let raised = database::bump_revision(backend, bump)?.ok_or_else(|| {
+        StopReason::Unfit(format!("revision {revision} is too large to be raised"))
+    })?;
+    backend.sync()?;
+    info!("previous-revision" = revision.0, "revision" = raised.0, "raised the revision");
+    Ok(())
 }
 
 /// Forks a new timeline, and commits and applies the entry that records it. Does nothing if the

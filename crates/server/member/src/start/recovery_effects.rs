@@ -7,11 +7,14 @@
 use autopilot::{lineage, presence};
 use config::Error;
 use datadir::random_id;
+use futures_util::future::join_all;
 use lifecycle::force::{ForceFlag, RecoveryInputs};
+use lifecycle::source_cluster::{RESPONSE_TIMEOUT, SourceResponse};
 use lifecycle::{Effect, Event};
+use tokio::time::timeout;
 
 use crate::context::MemberContext;
-use crate::timelines;
+use crate::{peer_client, timelines};
 
 /// Collects the flags and the stored records that concern forced starts and restores.
 pub(super) fn load_recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
@@ -49,6 +52,18 @@ pub(super) async fn find_timelines(ctx: &MemberContext, urls: Vec<String>) -> Re
         lineage::find_restored(&ctx.config, &record)
     );
     Ok(Event::TimelinesFound { reports, restored })
+}
+
+/// Asks the voters at `urls` concurrently, and omits those that do not respond in time.
+pub(super) async fn ask_source_cluster(ctx: &MemberContext, urls: Vec<String>) -> Event {
+    let dialer = &ctx.dialer();
+    let ask = async |url: String| {
+        let report = peer_client::fetch_timeline(&url, dialer).await?;
+        let membership = peer_client::fetch_membership(&[url.parse().ok()?], dialer).await?;
+        Some(SourceResponse { url, report, members: membership.members })
+    };
+    let responses = join_all(urls.into_iter().map(|url| timeout(RESPONSE_TIMEOUT, ask(url)))).await;
+    Event::SourceResponded(responses.into_iter().flatten().flatten().collect())
 }
 
 pub(super) async fn check_quorum_lost(ctx: &MemberContext) -> Event {

@@ -192,6 +192,9 @@ impl DisasterRun<'_> {
                 return Ok(Some(Event::Dialed(url, report)));
             }
             Effect::CheckQuorum => return Ok(Some(Event::QuorumChecked(self.check_quorum(at)))),
+            Effect::ReadMemberships => {
+                return Ok(Some(Event::MembershipsRead(vec![self.view(at).members])));
+            }
             Effect::Announce(url) => {
                 let peer = url.parse().expect("a URL is a machine's number");
                 if self.can_reach(at, peer)
@@ -215,6 +218,7 @@ impl DisasterRun<'_> {
                     let has_waited =
                         self.now - process.started_at >= REPEATED_FLAG_TIMEOUT.as_secs();
                     ensure!(is_alone && has_waited, "machine {at} forces next to a voter");
+                    ensure!(self.disk(at).voters.len() == 2, "machine {at} forces as a minority");
                     self.tally.count("disaster: forced again");
                 }
                 self.handle_stop(at, process.lifecycle, reason)?;

@@ -245,14 +245,14 @@ impl DisasterRun<'_> {
             restore_sites: Default::default(),
             force,
         };
-        let (host, has_peers) = (&self.hosts[at], self.disk(at).voters.len() > 1);
+        let (host, has_one_peer) = (&self.hosts[at], self.disk(at).voters.len() == 2);
         let process = MemberProcess {
             run_id: self.random.next(),
             backup_timer: Default::default(),
             started_at: self.now,
             must_force_if_alone: host.has_force_flag
                 && !self.has_autopilot
-                && has_peers
+                && has_one_peer
                 && !host.is_force_requested,
             conflicts: Vec::new(),
             last_dialed: Default::default(),

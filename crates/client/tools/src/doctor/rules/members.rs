@@ -83,8 +83,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
 pub(super) fn quorum_lost_finding<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start the voters that are down, and check their network; only if a majority is \
                   lost for good, stop all members and start the one with the highest term and \
-                  index as `etcdd ... --force-new-cluster`, which loses the writes that it has not \
-                  received";
+                  index once as `etcdd ... --force-new-cluster-on=NAME`, which loses the writes \
+                  that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .with_advice(advice, status_command(urls))
 }
@@ -169,8 +169,8 @@ fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     let members = Vec::from_iter(evidence.latest.members.iter().filter(is_set));
     let lines = members.iter().map(|member| {
         format!(
-            "if {} restarts while the other voters are down, it removes them from the cluster, and \
-             any writes that it has not received are lost",
+            "if {} restarts as one of two voters while the other is down, it removes that one from \
+             the cluster",
             member.label()
         )
     });

@@ -88,10 +88,12 @@ fn describe_side(side: &TimelineSide, other: &Timeline) -> String {
         TimelineRelation::Unknown => "unknown origin",
         _ => "restored or forced",
     };
-    let writes = pluralize(timeline.writes_since_fork(other, *revision), "write");
-    let position = match timeline.fork_point(other) {
-        Some(fork_revision) => format!("has {writes} since the fork at revision {fork_revision}"),
-        None => format!("is at revision {revision}, which a restore may have raised"),
+    let position = match (timeline.fork_point(other), timeline.writes_since_fork(other, *revision))
+    {
+        (Some(fork), Some(writes)) => {
+            format!("has {} since the fork at revision {fork}", pluralize(writes, "write"))
+        }
+        _ => format!("is at revision {revision}, which a recovery may have raised"),
     };
     format!(
         "timeline {} ({origin}) at {} {}, and {position}",

@@ -117,7 +117,7 @@ fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
         cluster: "a=http://127.0.0.1:2380".to_owned(),
         token: "token".to_owned(),
         skips_hash_check: false,
-        bump: 0,
+        bump: None,
     };
     restore.run(&stores(), &mut |_| {}).unwrap();
     assert_eq!(check_nodes(&restored), state::Level::V2);

@@ -1,0 +1,131 @@
+//! Keeps a member that was restored alone from serving next to the cluster that it came from.
+//!
+//! The member from which a cluster has grown still has flags that name only itself, as with
+//! kubeadm. If an operator restores it with those flags, it is the sole voter of a second cluster,
+//! at an address that clients use. So before such a member first runs, it asks the voters that its
+//! snapshot lists: the *source cluster*.
+//!
+//! The member waits if one of them has a leader on the snapshot's timeline, and lists the member's
+//! peer URL as a voter. It then keeps waiting, also after a restart, until no voter on that
+//! timeline responds. Otherwise an election, or the removal of the member, would let it serve.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use recovery::{Timeline, TimelineId};
+use serde::{Deserialize, Serialize};
+use state::{Member, Members};
+
+use crate::fencing::TimelineReport;
+
+/// How long the voters have to respond. If they are lost, this delays the recovery.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster that a snapshot was saved from.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct SourceCluster {
+    timeline: TimelineId,
+    /// The peer URLs of its voters.
+    voters: Vec<String>,
+    /// Whether the restored member has found that the cluster still works.
+    was_working: bool,
+}
+
+/// The response of one voter of the source cluster.
+#[derive(Clone, Debug)]
+pub struct SourceResponse {
+    /// The peer URL that was asked.
+    pub url: String,
+    /// The voter's timeline, and whether it has a leader.
+    pub report: TimelineReport,
+    /// The voter's member list.
+    pub members: Vec<Member>,
+}
+
+impl SourceCluster {
+    /// Describes the cluster of a snapshot. Returns `None` if the snapshot has no timeline.
+    #[must_use]
+    pub fn of(timeline: &Timeline, members: &Members) -> Option<Self> {
+        let voters = members.current.values().filter(|member| !member.is_learner);
+        let voters = voters.flat_map(|member| member.peer_urls.clone()).collect();
+        Some(Self { timeline: timeline.id?, voters, was_working: false })
+    }
+
+    /// Returns the peer URLs that a member with `own_urls` must ask.
+    pub(crate) fn urls_to_ask(&self, own_urls: &[&str]) -> Vec<String> {
+        self.voters.iter().filter(|url| !own_urls.contains(&url.as_str())).cloned().collect()
+    }
+
+    /// Returns the URL of a voter for which the member with `own_urls` must wait, and remembers
+    /// that there was one.
+    pub(crate) fn find_blocker<'a>(
+        &mut self,
+        own_urls: &[&str],
+        responses: &'a [SourceResponse],
+    ) -> Option<&'a str> {
+        let is_own_voter = |member: &Member| {
+            !member.is_learner && member.peer_urls.iter().any(|url| own_urls.contains(&&**url))
+        };
+        let blocker = responses.iter().find(|SourceResponse { report, members, .. }| {
+            report.timeline.id == Some(self.timeline)
+                && (self.was_working || report.has_leader && members.iter().any(is_own_voter))
+        })?;
+        self.was_working = true;
+        Some(&blocker.url)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    fn source() -> SourceCluster {
+        let voters = vec!["own".into(), "other".into()];
+        SourceCluster { timeline: TimelineId(0xa), voters, was_working: false }
+    }
+
+    /// Builds a response whose member list has the restored member if `is_learner` is set.
+    fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> [SourceResponse; 1] {
+        let report = TimelineReport {
+            timeline: timeline.parse().unwrap(),
+            has_leader,
+            ..Default::default()
+        };
+        let own = |is_learner| {
+            let (peer_urls, name, client_urls) = (vec!["own".into()], String::new(), Vec::new());
+            Member { id: 1, peer_urls, is_learner, name, client_urls }
+        };
+        [SourceResponse {
+            url: "other".into(),
+            report,
+            members: Vec::from_iter(is_learner.map(own)),
+        }]
+    }
+
+    #[test]
+    fn only_a_working_cluster_on_the_timeline_that_lists_the_member_as_a_voter_blocks_it() {
+        assert_eq!(source().urls_to_ask(&["own"]), ["other"]);
+        for (timeline, has_leader, is_learner, is_blocked) in [
+            ("a", true, Some(false), true),
+            ("a", false, Some(false), false),
+            ("a", true, Some(true), false),
+            ("a", true, None, false),
+            ("b", true, Some(false), false),
+        ] {
+            let responses = response(timeline, has_leader, is_learner);
+            let blocker = source().find_blocker(&["own"], &responses);
+            assert_eq!(blocker.is_some(), is_blocked, "{responses:?}");
+        }
+    }
+
+    #[test]
+    fn a_blocked_member_waits_until_no_voter_on_the_timeline_responds() {
+        let mut source = source();
+        assert!(source.find_blocker(&["own"], &response("a", true, Some(false))).is_some());
+        assert_eq!(source.find_blocker(&["own"], &response("a", false, None)), Some("other"));
+        assert_eq!(source.find_blocker(&["own"], &response("b", true, Some(false))), None);
+    }
+}
