@@ -6,7 +6,7 @@ mod name_server;
 use std::fs;
 use std::process::Command;
 
-use integration::{Cluster, Member, Process, Server, WAIT_MAX, eventually};
+use integration::{Cluster, Member, Process, Server, WAIT_MAX, eventually, free_address};
 use tls::authority::{Authority, Subject};
 
 use self::name_server::NameServer;
@@ -100,6 +100,36 @@ fn secure_discovery_verifies_certificates() {
         cluster.members[0].add_flag(format!("--discovery-{flag}={value}"));
     }
     cluster.start_all();
+}
+
+/// The Helm chart adds the port `founded` to its headless Service once the cluster serves.
+#[test]
+fn an_empty_pod_bootstraps_only_if_dns_says_that_its_service_is_unmarked() {
+    const SERVICE: &str = "etcd-peers.shop.svc.cluster.test";
+    let mut cluster = prepare_without_initial_cluster(1, &["--autopilot"]);
+    let hosts = cluster.path().join("hosts").display().to_string();
+    let member = &mut cluster.members[0];
+    let url = member.peer_url.clone();
+    let (address, port) = name_server::address(&url);
+    fs::write(&hosts, format!("{address} {SERVICE}\n")).expect("it is writable");
+    let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+    member.set_launcher(&["unshare", "--mount", "sh", "-c", script, &hosts]);
+    member.add_flag(format!("--autopilot-founders={url}"));
+    member.add_flag(format!("--autopilot-peers=http://{SERVICE}:{port}"));
+    let run_until = |command: &mut Command, text: &str| {
+        Process::spawn(command, None).wait_for_line(text, WAIT_MAX).expect(text);
+    };
+    let marked = NameServer::start(&[(&format!("_founded._tcp.{SERVICE}"), &url)]);
+    let unmarked = NameServer::start(&[(&format!("_peer._tcp.{SERVICE}"), &url)]);
+    let ready = Server::under_test().ready_line();
+
+    run_until(member.command().env("ETCDD_DNS_SERVER", free_address()), "waiting for DNS");
+    run_until(&mut unmarked.for_command(member.command()), ready);
+    run_until(&mut marked.for_command(member.command()), ready);
+    member.wipe();
+    let advice = "kubectl delete service etcd-peers --namespace shop";
+    run_until(&mut marked.for_command(member.command()), advice);
+    run_until(&mut unmarked.for_command(member.command()), ready);
 }
 
 #[test]

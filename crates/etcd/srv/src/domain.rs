@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::resolver::DnsResolver;
+use crate::resolver::{DnsResolver, LookupError};
 
 /// The DNS domain that holds a cluster's SRV records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,5 +70,18 @@ impl Domain {
             });
             Ok(urls.collect())
         })
+    }
+}
+
+/// Returns whether a name has SRV records.
+///
+/// # Errors
+///
+/// Returns an error if no DNS server gives a conclusive response.
+pub fn has_records(name: &str) -> Result<bool, LookupError> {
+    match DnsResolver::from_system()?.lookup(name) {
+        Ok(_) => Ok(true),
+        Err(LookupError::NotFound(_)) => Ok(false),
+        Err(error) => Err(error),
     }
 }

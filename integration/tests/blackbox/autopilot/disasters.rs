@@ -73,6 +73,41 @@ fn empty_members_with_the_force_flag_wait_for_the_one_with_data() {
 }
 
 #[test]
+fn an_existing_cluster_that_loses_all_disks_waits_for_a_restore_or_a_new_start() {
+    let mut cluster = prepare_with_autopilot(3, &[]);
+    cluster.start_all();
+    put(&cluster.members[0], "lost");
+    cluster.members.iter_mut().for_each(Member::kill);
+    for member in &mut cluster.members {
+        member.add_flag("--initial-cluster-state=existing".into());
+        member.wipe();
+        member.spawn();
+    }
+    let first = cluster.members.iter_mut().min_by_key(|member| member.peer_url.clone()).unwrap();
+    first.wait_for_log(&["not serving clients yet", "--initial-cluster-state is existing"]);
+    first.remove_flags("--initial-cluster-state");
+    first.restart();
+    cluster.members.iter_mut().for_each(Member::wait_until_ready);
+    assert_eq!(cluster.own_etcdctl().with_long_timeout().run(&["get", "lost"]), "");
+}
+
+#[test]
+fn an_existing_cluster_without_data_restores_its_backup() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let mut cluster =
+        prepare_restoring_member(&["--backup-target", target, "--backup-interval=1s"]);
+    cluster.start_all();
+    put_and_wait_for_backup(&cluster.own_etcdctl().with_long_timeout(), "kept", target);
+    let member = &mut cluster.members[0];
+    member.kill();
+    member.wipe();
+    member.add_flag("--initial-cluster-state=existing".into());
+    member.start();
+    check_has_key(member, "kept");
+}
+
+#[test]
 fn old_machines_stay_fenced_while_a_machine_restored_to_an_earlier_revision_is_down() {
     let backups = TempDir::new().unwrap();
     let (target, [key, _]) =

@@ -6,16 +6,40 @@
 #[cfg(feature = "backups")]
 use autopilot::backups;
 use autopilot::presence;
-use config::{Config, Error};
+use config::{ClusterState, Config, Error};
 use lifecycle::discovery::{DataDirState, MachinePresence};
 use lifecycle::{Effect, Event, InitialCluster};
 use raftlog::Identity;
 use state::Member;
+use tokio::task::spawn_blocking;
 use units::NodeId;
 use urls::{Urls, ids};
 
 use super::early_peer_port::EarlyPeerPort;
 use crate::context::MemberContext;
+
+/// Why the empty bootstrap members may not form an empty cluster. Each message is printed after
+/// "waiting for".
+#[derive(Debug, thiserror::Error)]
+enum MayHaveLostData {
+    #[cfg(feature = "backups")]
+    #[error("--backup-target, which may have backups: {0}")]
+    UnreadableTarget(backups::BackupTaskError),
+    #[error(
+        "an operator: all founders are empty, but --initial-cluster-state is existing; bring the \
+         data back, restore a backup, or set it to new for an empty cluster"
+    )]
+    ExistingState,
+    #[error(
+        "an operator: all founders are empty, but the port `founded` of the Service {0} shows that \
+         this cluster has run before; bring the volumes back, or restore a backup; for an empty \
+         cluster, run `kubectl delete service {0} --namespace {1}`, and repeat the Helm upgrade or \
+         the sync"
+    )]
+    Founded(String, String),
+    #[error("DNS, which shows whether this cluster has run before: {0}")]
+    Lookup(#[from] srv::LookupError),
+}
 
 /// Executes one autopilot effect. While the effect runs, `port` publishes this machine's *presence*
 /// (whether it has data) to the other machines.
@@ -48,18 +72,9 @@ pub(super) async fn execute(
         Effect::RequestJoin(address) => presence::request_join(config, &connector, &address)
             .await
             .map_or_else(|why| Event::Declined(why.to_string()), |()| Event::Done),
-        Effect::ListBackups => match &config.cluster.autopilot.backups {
-            #[cfg(feature = "backups")]
-            Some(target) => {
-                match backups::must_restore(target, &config.cluster.autopilot.restore).await {
-                    Ok(has_backups) => Event::BackupsListed(has_backups),
-                    Err(why) => {
-                        Event::Declined(format!("--backup-target, which may have backups: {why}"))
-                    }
-                }
-            }
-            _ => Event::BackupsListed(false),
-        },
+        Effect::ListBackups => must_restore(config)
+            .await
+            .map_or_else(|why| Event::Declined(why.to_string()), Event::BackupsListed),
         Effect::GenerateIds(members) => {
             publish(occupied("founds the cluster"))?;
             Event::IdsGenerated(
@@ -79,6 +94,39 @@ pub(super) async fn execute(
         }
         effect => unreachable!("{effect:?} is not an autopilot effect"),
     })
+}
+
+/// Returns `true` if the empty bootstrap members have a backup to restore, and `false` if they may
+/// form an empty cluster.
+///
+/// A first start and the loss of all disks look the same on the disks, so only a record outside
+/// them tells the two apart: a backup, a flag, or the Helm chart's mark on its headless Service.
+async fn must_restore(config: &Config) -> Result<bool, MayHaveLostData> {
+    let settings = &config.cluster.autopilot;
+    #[cfg(feature = "backups")]
+    if let Some(target) = &settings.backups
+        && backups::must_restore(target, &settings.restore)
+            .await
+            .map_err(MayHaveLostData::UnreadableTarget)?
+    {
+        return Ok(true);
+    }
+    if config.initial_cluster_state == ClusterState::Existing {
+        return Err(MayHaveLostData::ExistingState);
+    }
+    for host in settings.peers.iter().map(|url| url.host().trim_end_matches('.')) {
+        // Kubernetes publishes each named port of a Service as an SRV record. Unlike a flag or a
+        // mounted file, this mark needs no change to the pods, and so restarts none.
+        let [service, namespace, "svc", _, ..] = Vec::from_iter(host.split('.'))[..] else {
+            continue;
+        };
+        let name = format!("_founded._tcp.{host}.");
+        let lookup = spawn_blocking(move || srv::has_records(&name));
+        if lookup.await.expect("a DNS lookup does not panic")? {
+            return Err(MayHaveLostData::Founded(service.to_owned(), namespace.to_owned()));
+        }
+    }
+    Ok(false)
 }
 
 /// Derives the member IDs and the cluster ID for a bootstrap from a random cluster token.
