@@ -128,8 +128,11 @@ pub enum FlagParseError {
 }
 
 /// The defaults that `--autopilot` changes, in addition to `--name`.
-pub(crate) const AUTOPILOT_DEFAULTS: [(&str, &str); 2] =
-    [("auto-repair", "true"), ("max-learners", "64")];
+pub(crate) const AUTOPILOT_DEFAULTS: [(&str, &str); 3] =
+    [("auto-repair", "true"), ("corrupt-check-time", "1h"), ("max-learners", "64")];
+
+/// The feature gates that `--autopilot` enables, unless `--feature-gates` names them.
+const AUTOPILOT_GATES: &str = "InitialCorruptCheck=true,CompactHashCheck=true";
 
 /// etcd's error message for a flag that is set together with its environment variable.
 pub const SHADOWED_ENV_VAR_MESSAGE: &str = "conflicting environment variable is shadowed by \
@@ -413,7 +416,8 @@ impl RawSettings {
     }
 
     /// With `--journal` or `--autopilot`, defaults the advertised URLs to the listen URLs.
-    /// `--autopilot` also changes the default of `--name` and those in [`AUTOPILOT_DEFAULTS`].
+    /// `--autopilot` also changes the default of `--name`, [`AUTOPILOT_DEFAULTS`] and
+    /// [`AUTOPILOT_GATES`].
     ///
     /// The wildcard host `0.0.0.0` is replaced by an address of this machine, because each member
     /// needs its own URLs.
@@ -426,6 +430,9 @@ impl RawSettings {
                         .map_err(FlagParseError::invalid)?;
                 }
             }
+            let gates = FeatureGates::parse(AUTOPILOT_GATES).expect("these gates exist");
+            let gates = gates.merge(self.gates().clone());
+            self.values.insert("feature-gates", SettingValue::Gates(gates));
         } else if self.text("journal").is_empty() {
             return Ok(());
         }

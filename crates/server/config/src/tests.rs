@@ -155,6 +155,19 @@ fn edge_case_values_are_interpreted_as_in_etcd() {
 }
 
 #[test]
+fn the_autopilot_enables_each_corruption_check_that_no_flag_disables() {
+    let checks = |flags: &[&str]| {
+        let config = config(&[&["--autopilot", "--autopilot-peers=http://a:2380"], flags].concat());
+        let is_hourly = config.cluster.corrupt_check_interval == Some(Duration::from_secs(3_600));
+        [config.initial_corrupt_check, config.cluster.compact_hash_check, is_hourly]
+    };
+    assert_eq!(checks(&[]), [true; 3]);
+    assert_eq!(checks(&["--feature-gates=LeaseCheckpoint=true"]), [true; 3]);
+    assert_eq!(checks(&["--feature-gates=InitialCorruptCheck=false"]), [false, true, true]);
+    assert_eq!(checks(&["--corrupt-check-time=0"]), [true, true, false]);
+}
+
+#[test]
 fn the_watch_progress_interval_has_etcds_minimum() {
     let config = config(&["--watch-progress-notify-interval=1ms"]);
     assert_eq!(config.watch_progress_interval, Duration::from_millis(100));
