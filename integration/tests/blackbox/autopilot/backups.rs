@@ -2,7 +2,7 @@
 //! backups.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
 
 use integration::{Cluster, Server, succeed};
@@ -36,6 +36,32 @@ fn startup_removes_only_the_temporary_files_of_a_backup_even_without_a_quorum() 
     cluster.members[0].spawn();
     harness::until("the drafts are gone", || !temp_files.iter().any(|it| it.exists()));
     assert!(others.iter().all(|it| it.exists()));
+}
+
+#[test]
+fn an_encrypted_backup_spills_only_into_a_private_directory() {
+    let (disk, [spill, target]) = (Disk::of_size("96m"), [(); 2].map(|()| TempDir::new().unwrap()));
+    let set_mode = |mode| fs::set_permissions(&spill, fs::Permissions::from_mode(mode)).unwrap();
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    let wal_dir = format!("--wal-dir={}", cluster.path().join("wal").display());
+    cluster.members[0].data_dir = disk.path().join("data");
+    cluster.members[0].add_flag(wal_dir);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    for _ in 0..80 {
+        etcdctl.run_with_input(&["put", "key"], &"x".repeat(1 << 20));
+    }
+    // The mode of an `emptyDir` volume.
+    set_mode(0o777);
+    let member = &mut cluster.members[0];
+    member.add_flag(format!("--backup-spill-dir={}", spill.path().display()));
+    member.add_flag(format!("--backup-target={}", target.path().display()));
+    member.add_flag(format!("--backup-encrypt-to={RECIPIENT}"));
+    member.add_flag("--backup-interval=1s".into());
+    member.restart();
+    member.wait_for_log(&["failed to save a backup", "may not go to the public directory"]);
+    set_mode(0o700);
+    member.wait_for_log(&["saved a backup"]);
 }
 
 #[test]

@@ -91,6 +91,12 @@ pub enum BackupTaskError {
          also grows while a member is down"
     )]
     NoSpace(String, u64, u64),
+    /// The data directory lacks the space, and this spill directory may not hold plaintext.
+    #[error(
+        "the data directory lacks the space for a backup, and unencrypted data may not go to the \
+         public directory {0}; enlarge the disk, or set --backup-spill-dir to a private directory"
+    )]
+    PublicSpillDir(String),
     /// The caller stopped waiting.
     #[error("cancelled")]
     Canceled,

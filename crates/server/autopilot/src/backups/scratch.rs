@@ -16,8 +16,14 @@ use super::BackupTaskError;
 use super::target::run_on_thread;
 use crate::pilot::Pilot;
 
+/// The permission bit that lets every user write to a directory.
+const WRITABLE_BY_ALL: u32 = 0o002;
+
 /// Cleans the scratch directories, and returns the one to use. The spill directory is chosen only
 /// if the default one lacks space.
+///
+/// A backup is staged unencrypted. So an encrypted one never spills into a public directory such as
+/// `/tmp`, which in a pod is on the node's disk.
 pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, BackupTaskError> {
     let (default_dir, spill_dir) = scratch_directories(pilot);
     for directory in [&default_dir].into_iter().chain(&spill_dir) {
@@ -25,7 +31,15 @@ pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, B
         pki::make_directory(directory)?;
     }
     let Some(spill_dir) = spill_dir else { return Ok(default_dir) };
-    Ok(if check_space(pilot, config, &default_dir).is_ok() { default_dir } else { spill_dir })
+    if check_space(pilot, config, &default_dir).is_ok() {
+        return Ok(default_dir);
+    }
+    let parent = spill_dir.parent().expect("it is in --backup-spill-dir");
+    let is_public = parent.metadata()?.mode() & WRITABLE_BY_ALL != 0;
+    if is_public && !config.recipients.is_empty() {
+        return Err(BackupTaskError::PublicSpillDir(parent.display().to_string()));
+    }
+    Ok(spill_dir)
 }
 
 /// Fails unless the disk of `scratch` can hold a backup in addition to the free space that the
