@@ -2,11 +2,13 @@
 //! kubelet and containerd.
 
 mod gitops;
+mod rendering;
 
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use integration::{Process, Release, Server, Tools, eventually};
+use integration::{Process, Release, Server, eventually};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -20,18 +22,22 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/cha
 /// A command prefix that keeps Helm and `kubectl` from using the user's own configuration.
 const AS_ADMIN: &str = "env HOME=/run KUBECONFIG=/etc/kubernetes/super-admin.conf";
 
+/// The commit of the last release.
+const LAST_RELEASE: &str = "d46400e";
+
 const MEMBERS: &str = "--selector=app.kubernetes.io/component=member";
 
 #[test]
 fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
     let mut cluster = ChartCluster::start();
-    cluster.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
+    cluster.run(&format!("helm install plain {CHART} --set=insecure=true,replicas=5 --wait"));
     let members = "kubectl exec plain-etcdd-0 -- etcdctl autopilot status";
     wait_for("voters: 5, wanted: 5", || cluster.attempt(members));
     cluster.run(&format!("helm upgrade plain {CHART} --set=replicas=3"));
     cluster.run("helm uninstall plain");
     cluster.run(&format!("kubectl delete pods {MEMBERS} --ignore-not-found"));
-    let notes = cluster.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
+    let notes =
+        cluster.run(&format!("helm install plain {CHART} --set=insecure=true,replicas=5 --wait"));
     assert!(notes.contains("this release is open"), "{notes}");
     wait_for("voters: 5, wanted: 5", || cluster.attempt(members));
     cluster.run("helm uninstall plain");
@@ -55,6 +61,47 @@ fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
     cluster.check(3);
     lose_two_volumes(&cluster);
     restore(&cluster);
+}
+
+#[test]
+fn old_and_new_releases_wait_after_losing_all_volumes() {
+    let cluster = ChartCluster::start();
+    let ports = || cluster.attempt("kubectl get service etcd-peers --output=jsonpath={..ports}");
+    let size = || cluster.run("kubectl get statefulset etcd --output=jsonpath={..storage}");
+    let lose_all_volumes = || {
+        wait_for("founded", ports);
+        cluster.run(&format!("kubectl delete pvc,pods {MEMBERS}"));
+        wait_for("kubectl delete service etcd-peers", || cluster.attempt("kubectl logs etcd-0"));
+    };
+
+    // An open release of the last chart needs no new value, and no pod restarts.
+    export_chart(LAST_RELEASE, &cluster.node.path("/run/old.tgz"));
+    let values = format!("--set=image.tag={TAG},resources.requests.memory=128Mi --wait");
+    cluster.run(&format!("helm install etcd /run/old.tgz {values}"));
+    let pods = format!("kubectl get pods {MEMBERS} --output=jsonpath={{..containerID}}");
+    let containers = cluster.run(&pods);
+    cluster.run(&format!("helm upgrade etcd {CHART} {values}"));
+    assert_eq!((cluster.run(&pods), size().trim()), (containers, "8Gi"));
+    lose_all_volumes();
+    cluster.run("kubectl delete service etcd-peers");
+    cluster.run(&upgrade("replicas=3"));
+    cluster.retry("kubectl exec etcd-0 -- etcdctl put key value");
+    assert!(ports().unwrap().contains("founded"));
+
+    // A reinstallation is a new start too.
+    cluster.run("helm uninstall etcd");
+    cluster.run(&format!("kubectl delete pvc,pods {MEMBERS}"));
+    let tls = "--set=tls.peerSecret=peer,tls.serverSecret=server,tls.clientSecret=root";
+    cluster.run(&format!("helm install etcd {CHART} {tls} {values}"));
+    cluster.run("kubectl wait job/etcd-install --for=condition=Complete --timeout=3m");
+    assert_eq!(size().trim(), "10Gi");
+    assert!(ports().unwrap().contains("founded"));
+    let error = cluster.attempt(&upgrade("tls.clientCertAuth=false")).expect_err("it would open");
+    assert!(error.contains("--set insecure=true"), "{error}");
+    cluster.run(&upgrade("replicas=3"));
+    cluster.run("helm rollback etcd 1");
+    cluster.run("kubectl wait job/etcd-install --for=condition=Complete --timeout=3m");
+    lose_all_volumes();
 }
 
 #[test]
@@ -111,9 +158,7 @@ fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the
     let old = Server::of_release(Release::V0_1_4).path;
     let image = format!("{} {REPOSITORY}/etcd:3.7.5-4", old.display());
     let mut cluster = ChartCluster::start_with("MaxUnavailableStatefulSet=false", &image);
-    let mut git = Command::new("git");
-    git.args(["-C", CHART, "archive", "--prefix=etcdd/", Release::V0_1_4.commit(), "--output"]);
-    integration::succeed(git.arg(cluster.node.path("/run/old.tgz")));
+    export_chart(Release::V0_1_4.commit(), &cluster.node.path("/run/old.tgz"));
     let secrets = "tls.peerSecret=own-peer,tls.serverSecret=own-server,tls.clientSecret=own-root";
     cluster.run(&format!(
         "helm install etcd /run/old.tgz --values=/run/values.yaml --set={secrets} --wait"
@@ -127,18 +172,6 @@ fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the
     cluster.run(&upgrade("tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt --wait"));
     cluster.retry(&as_root("own"));
     cluster.attempt(&as_root("sibling")).expect_err("only the own issuer is trusted");
-}
-
-#[test]
-fn the_chart_warns_about_an_issuer_without_a_trust_bundle() {
-    let notes = |values: &str| {
-        let issuer = "tls.certManager.enabled=true,tls.certManager.issuerRef.name=company";
-        let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
-        helm.args(["install", "etcd", CHART, "--dry-run=client", "--set", issuer, "--set", values]);
-        wait_for_output(Process::spawn(helm.env("KUBECONFIG", "/dev/null"), None)).unwrap()
-    };
-    assert!(notes("replicas=3").contains("trust its whole root"));
-    assert!(!notes("tls.trustBundle.configMap=own").contains("trust its whole root"));
 }
 
 #[test]
@@ -171,7 +204,7 @@ fn an_update_stops_at_the_first_pod_that_refuses_clients() {
 #[test]
 fn an_upgrade_without_the_statefulset_restarts_no_pod() {
     let cluster = ChartCluster::start();
-    cluster.run(&format!("helm install etcd {CHART} --set=replicas=5 --wait"));
+    cluster.run(&format!("helm install etcd {CHART} --set=insecure=true,replicas=5 --wait"));
     let survivors = "kubectl get pods etcd-1 etcd-2 --output=jsonpath={..containerID}";
     let (containers, orphan) =
         (cluster.run(survivors), "kubectl delete statefulset etcd --cascade=orphan");
@@ -240,55 +273,6 @@ fn clients_and_hooks_log_in_by_password_over_tls() {
     let put = etcdctl("put key value").replace("--cert=/run/root.crt --key=/run/root.key", "");
     cluster.retry(&format!("{put} --user=root:secret"));
     assert!(cluster.attempt(&put).unwrap_err().contains("user name is empty"));
-}
-
-#[test]
-fn hardening_and_name_overrides_are_opt_in() {
-    let secure = format!("arbitraryUid=true,nameOverride=two --values={CHART}/values-secure.yaml");
-    let (with, without) = (render(&secure).unwrap(), render("replicas=3").unwrap());
-    for text in [
-        "kind: NetworkPolicy",
-        "secretName: etcd-two-peer-tls",
-        "--root-password-file",
-        "--client-cert-auth",
-        "name: \"two\"",
-    ] {
-        assert!(with.contains(text) && !without.contains(text), "{text}");
-    }
-    assert!(!with.contains("runAsUser") && without.contains("runAsUser"));
-    for values in ["hook.guardQuorum=false", "image.tag=3.7.5-3"] {
-        assert!(!render(values).unwrap().contains("kind: Role") && without.contains("kind: Role"));
-    }
-}
-
-#[test]
-fn the_chart_rejects_values_that_cannot_work() {
-    for (values, reason) in [
-        ("replicaCount=5", "'replicaCount' not allowed"),
-        ("replicas=2", "must be at least founders (3)"),
-        ("voters=5", "and voters (5)"),
-        ("founders=1", "at least 3 founders"),
-        ("backup.restore=true", "need backup.bucket or backup.claim"),
-        ("backup.claim=a,backup.bucket=s3://b", "only one of"),
-        ("backup.claim=a,backup.encryptTo={AGE-SECRET-KEY-1}", "does not match"),
-        ("tls.serverSecret=a", "needs tls.clientSecret"),
-        ("tls.serverSecret=a,tls.certManager.enabled=true", "from the same CA"),
-        ("replicas=5,flags.force-new-cluster=true", "name one in recoverFrom"),
-        ("recoverFrom=etcd-3", "must name a pod"),
-        ("tls.trustBundle.configMap=a", "has no effect without"),
-    ] {
-        let error = render(values).expect_err(values);
-        assert!(error.contains(reason), "{error}");
-    }
-}
-
-#[test]
-fn prometheus_objects_are_opt_in() {
-    let with = render("monitoring.podMonitor=true,monitoring.rules=true").unwrap();
-    let without = render("replicas=1,founders=1").unwrap();
-    for text in ["kind: PodMonitor", "alert: etcddBackupOld"] {
-        assert!(with.contains(text) && !without.contains(text), "{text}");
-    }
 }
 
 fn scale(cluster: &mut ChartCluster) {
@@ -464,6 +448,13 @@ fn wait_for(text: &str, print: impl Fn() -> Result<String, String>) {
     });
 }
 
+/// Writes the chart of a commit to an archive.
+fn export_chart(commit: &str, archive: &Path) {
+    let mut git = Command::new("git");
+    git.args(["-C", CHART, "archive", "--prefix=etcdd/", commit, "--output"]);
+    integration::succeed(git.arg(archive));
+}
+
 fn upgrade(values: &str) -> String {
     format!("helm upgrade etcd {CHART} --reuse-values --set={values}")
 }
@@ -478,12 +469,4 @@ fn etcdctl_at(host: &str, arguments: &str) -> String {
          --cacert=/run/ca.crt --cert=/run/root.crt --key=/run/root.key",
         Server::under_test().sibling("etcdctl").display()
     )
-}
-
-fn render(values: &str) -> Result<String, String> {
-    let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
-    wait_for_output(Process::spawn(
-        helm.args(["template", "etcd", CHART, "--set"]).args(values.split(' ')),
-        None,
-    ))
 }

@@ -1,5 +1,8 @@
 # docs/guide/helm.md describes the tasks. values.schema.json rejects unknown keys.
 
+# Allows a release without peer TLS or client authentication. Every pod that reaches it has full access.
+insecure: false
+
 # The objects are named RELEASE-nameOverride, or fullnameOverride. Neither can change later.
 nameOverride: ""
 fullnameOverride: ""
@@ -32,7 +35,9 @@ envFrom: []
 
 # Each pod's volume. Kubernetes rejects later changes.
 storage:
-  size: 8Gi
+  # By default, an existing release keeps its size, and a new one gets four times the quota plus 2Gi: 10Gi.
+  # `helm template` and Argo CD cannot tell the two apart, and use 8Gi.
+  size: ""
   className: ""
 
 # Names of Secrets with tls.crt, tls.key and ca.crt.
@@ -56,8 +61,9 @@ tls:
     # Set this to false for an existing release without peerSecret.
     peers: true
     # An issuer that signs only for this release, and fills in ca.crt. By default, the chart creates one.
-    # WARNING: an intermediate issuer makes the members trust its whole root, unless you set trustBundle.
     issuerRef: {}
+    # Whether that issuer is a root CA. An intermediate CA needs trustBundle instead.
+    issuerIsRoot: false
     # Extra names for the server certificate.
     dnsNames: []
 
@@ -85,13 +91,14 @@ backup:
   restore: false
   # A Secret whose key `identity` is a private key of age. It is mounted only with `restore`.
   identitySecret: ""
-  # Whether a backup's unencrypted temporary files go to the node's disk if the volume lacks the space.
+  # Whether a backup is staged on the node's disk if the volume lacks the space. Never with encryptTo.
   spill: true
 
-# The jobs that run before and after an upgrade or a rollback.
+# The jobs that run after the installation, and before and after an upgrade or a rollback.
 hook:
   enabled: true
-  # Whether a ready pod restarts only while all are ready. Helm must be allowed to create a Role for that.
+  # Whether a ready pod restarts only while all are ready, and members wait after losing all volumes.
+  # Helm must be allowed to create a Role for that.
   guardQuorum: true
   # Keep it below Helm's --timeout, so that the job does not outlive a failed upgrade.
   timeoutSeconds: 280

@@ -5,7 +5,10 @@
 //! lower ordinal is down. These commands enforce one rule: **a ready pod restarts only while all
 //! pods are ready.** The first hook, `pause`, suspends updates before the pod template changes. The
 //! second hook, `resume`, rolls the new template out to the broken (unready) pods first, and then
-//! to one ready pod at a time. Neither command keeps any state outside the StatefulSet.
+//! to one ready pod at a time. Both keep the state of an update only in the StatefulSet.
+//!
+//! `resume` also runs after an installation, and marks the headless Service once the cluster
+//! serves. Members that find this mark after losing all volumes do not bootstrap an empty cluster.
 //!
 //! The hooks also set the *target members*: the pod names and the number of voters that the
 //! autopilot, etcdd's automatic membership management, should converge on. The chart calls the
@@ -78,6 +81,10 @@ const PAUSED_ANNOTATION: &str = "etcdd/paused";
 
 /// The environment variable that lists the bootstrap members according to the chart's values.
 const BOOTSTRAP_MEMBERS_ENV: &str = "ETCDD_FOUNDERS";
+
+/// The environment variable that names the headless Service. The charts of releases up to 0.1.5 do
+/// not set it, and give the hook no access to that Service.
+const PEER_SERVICE_ENV: &str = "ETCDD_PEER_SERVICE";
 
 /// The interval between polls of the pods. Their readiness probes run about as often.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -298,17 +305,43 @@ fn resize(call: &CommandCall) -> Result<(), CliFailure> {
 /// The post-upgrade hook: advances the update until it is complete or `--wait` has elapsed.
 fn resume(call: &CommandCall) -> Result<(), CliFailure> {
     let (api, started) = (KubernetesApi::in_pod(call)?, Instant::now());
-    while let Some(blocker) = advance(call, &api)? {
+    let wait_or_fail = |problem: &str| {
         if started.elapsed() >= call.flags.duration("wait") {
             let advice = "fix that or raise hook.timeoutSeconds, and repeat the upgrade";
-            return Err(CliFailure::new(
-                ExitKind::Error,
-                format!("updates stay paused: {blocker}; {advice}"),
-            ));
+            return Err(CliFailure::new(ExitKind::Error, format!("{problem}; {advice}")));
         }
         sleep(POLL_INTERVAL);
+        Ok(())
+    };
+    while let Some(blocker) = advance(call, &api)? {
+        wait_or_fail(&format!("updates stay paused: {blocker}"))?;
+    }
+    if let Ok(service) = env::var(PEER_SERVICE_ENV) {
+        while !mark_as_founded(&api, &service)? {
+            wait_or_fail(&format!("no pod is ready, or the Service {service} is missing"))?;
+        }
     }
     Ok(())
+}
+
+/// Adds the port `founded` to the headless Service if a pod is ready. Nothing listens on that port,
+/// but the members see its SRV record. Returns whether the Service has the port.
+fn mark_as_founded(api: &KubernetesApi<'_>, name: &str) -> Result<bool, CliFailure> {
+    let Some(service) = api.service(Method::GET, name, None)? else { return Ok(false) };
+    let mut ports = service["spec"]["ports"].as_array().cloned().unwrap_or_default();
+    if ports.iter().any(|port| port["name"] == "founded") {
+        return Ok(true);
+    }
+    let statefulset = api.statefulset(Method::GET, None)?.unwrap_or_default();
+    if statefulset["status"]["readyReplicas"].as_u64().unwrap_or(0) == 0 {
+        return Ok(false);
+    }
+    ports.push(json!({ "name": "founded", "port": 2382 }));
+    let patch = json!({
+        "metadata": { "resourceVersion": service["metadata"]["resourceVersion"] },
+        "spec": { "ports": ports },
+    });
+    Ok(api.service(Method::PATCH, name, Some(patch))?.is_some())
 }
 
 /// Takes the next step of the update, if that is safe. Returns what the update is waiting for, or

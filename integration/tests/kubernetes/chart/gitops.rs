@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use super::{CHART, ChartCluster, MEMBERS, render, wait_for};
+use super::rendering::render;
+use super::{CHART, ChartCluster, MEMBERS, wait_for};
 
 /// The Secrets that cert-manager would create for `values-secure.yaml`, and their files.
 const ISSUED: [(&str, &str); 3] = [("client", "root"), ("peer", "peer"), ("server", "server")];
@@ -44,6 +45,8 @@ fn each_sync_pauses_updates_and_adopts_old_volumes() {
     let status = cluster.run("kubectl exec etcd-0 -- etcdctl autopilot status");
     assert!(status.contains("voters: 3, wanted: 3"), "{status}");
     assert!(sync(3));
+    let service = cluster.run("kubectl get service etcd-peers --output=jsonpath={..ports}");
+    assert!(service.contains("founded"), "{service}");
 
     let with_tls = objects("tls.peerSecret=peer");
     cluster.run("kubectl delete job etcd-members");

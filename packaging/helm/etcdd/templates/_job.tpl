@@ -1,6 +1,11 @@
 {{/* The spec of a job that runs etcdctl. It takes the chart's context, and the words of the command. */}}
 {{- define "etcdd.job" -}}
 {{- $command := rest . }}
+{{- /* The job `install` runs `resume` without a deadline, and finds no update to resume. */}}
+{{- $isInstall := eq (last $command) "install" }}
+{{- if $isInstall }}
+  {{- $command = list "kubernetes" "resume" }}
+{{- end }}
 {{- $usesApi := has (last $command) (list "pause" "resume") }}
 {{- /* Argo CD runs the first hook before an installation too, when no Secret exists yet. */}}
 {{- $isFirst := has (last $command) (list "pause" "resize") }}
@@ -26,8 +31,12 @@
 {{- if eq (last $command) "pause" }}
   {{- /* A variable, because an image of release 0.1.4 would reject a flag. */}}
   {{- $env = append $env (dict "name" "ETCDD_FOUNDERS" "value" (include "etcdd.founders" .)) }}
-{{- end -}}
+{{- else if eq (last $command) "resume" }}
+  {{- $env = append $env (dict "name" "ETCDD_PEER_SERVICE" "value" (print $name "-peers")) }}
+{{- end }}
+{{- if not $isInstall -}}
 activeDeadlineSeconds: {{ int .Values.hook.timeoutSeconds }}
+{{ end -}}
 template:
   metadata:
     labels:
@@ -36,7 +45,7 @@ template:
   spec:
     automountServiceAccountToken: {{ $usesApi }}
     {{- if $usesApi }}
-    serviceAccountName: {{ $name }}-hook
+    serviceAccountName: {{ $name }}-{{ ternary "install" "hook" $isInstall }}
     {{- end }}
     {{- /* `resize` learns from the variables of the Service whether the release exists. */}}
     enableServiceLinks: {{ eq (last $command) "resize" }}
@@ -51,7 +60,7 @@ template:
           {{- toYaml $command | nindent 10 }}
           {{- if $usesApi }}
           - --statefulset={{ $name }}
-          - --run={{ .Release.Revision }}
+          - --run={{ ternary "install" .Release.Revision $isInstall }}
           {{- end }}
           {{- if eq (last $command) "resize" }}
           - --service={{ $name }}
@@ -59,7 +68,7 @@ template:
           - --voters={{ include "etcdd.voters" . }}
           - --members={{ range until (int .Values.replicas) }}{{ if . }},{{ end }}{{ $name }}-{{ . }}{{ end }}
           {{- /* The deadline deletes a running pod with its log, so an attempt must fail before. */}}
-          - --wait={{ div (add1 .Values.hook.timeoutSeconds) 2 }}s
+          - --wait={{ if $isInstall }}720h{{ else }}{{ div (add1 .Values.hook.timeoutSeconds) 2 }}s{{ end }}
           - --endpoints={{ include "etcdd.endpoint" . }}
           {{- if $tls.serverSecret }}
           - --cacert=/etc/etcdd/client/ca.crt
@@ -99,6 +108,14 @@ annotations:
   helm.sh/hook: {{ index . 2 }}
   helm.sh/hook-weight: {{ index . 3 | quote }}
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{/* The rule that lets `resume` mark the headless Service. */}}
+{{- define "etcdd.serviceRule" -}}
+- apiGroups: [""]
+  resources: [services]
+  resourceNames: [{{ include "etcdd.name" . }}-peers]
+  verbs: [get, patch]
 {{- end }}
 
 {{/* Not empty if the hooks guard the quorum. The images of releases up to 0.1.3 lack the commands. */}}

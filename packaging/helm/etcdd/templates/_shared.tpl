@@ -48,6 +48,48 @@ that release 0.1.3 lacks with a default of their own.
 {{- end }}
 {{- end }}
 
+{{/*
+The ways in which strangers can get access, as a JSON list: `clients` and `peers` need no credentials,
+or the members may trust the whole root above an intermediate `issuer`.
+*/}}
+{{- define "etcdd.openings" -}}
+{{- $tls := include "etcdd.tls" . | fromJson }}
+{{- $hasClientCertificates := and $tls.serverSecret $tls.clientCertAuth }}
+{{- $openings := list }}
+{{- if not (or $hasClientCertificates (.Values.auth).rootPasswordSecret) }}
+  {{- $openings = append $openings "clients" }}
+{{- end }}
+{{- if not $tls.peerSecret }}
+  {{- $openings = append $openings "peers" }}
+{{- end }}
+{{- $trustsIssuer := or (has "peer" $tls.managed) (and (has "server" $tls.managed) $hasClientCertificates) }}
+{{- if and $trustsIssuer $tls.certManager.issuerRef (not $tls.certManager.issuerIsRoot) (not (include "etcdd.trustVolume" .)) }}
+  {{- $openings = append $openings "issuer" }}
+{{- end }}
+{{- toJson $openings }}
+{{- end }}
+
+{{/* Not empty if Helm sees the cluster. `helm template` and Argo CD do not, and always claim to install. */}}
+{{- define "etcdd.seesCluster" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{/* Kubernetes rejects another size for an existing StatefulSet, and releases up to 0.1.5 had 8Gi. */}}
+{{- define "etcdd.volumeSize" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "etcdd.name" .) }}
+{{- if .Values.storage.size -}}
+{{ .Values.storage.size }}
+{{- else if $live -}}
+{{ (first $live.spec.volumeClaimTemplates).spec.resources.requests.storage }}
+{{- else if include "etcdd.seesCluster" . -}}
+{{- /* The sizing rule, and 1Gi for the file system. */}}
+{{- $quota := get (.Values.flags | default dict) "quota-backend-bytes" | int64 | max 2147483648 -}}
+{{ add 2 (ceil (divf $quota 268435456)) }}Gi
+{{- else -}}
+8Gi
+{{- end }}
+{{- end }}
+
 {{/* The name that stands for all pods, and the domain of their own names. */}}
 {{- define "etcdd.domain" -}}
 {{ include "etcdd.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

@@ -12,7 +12,7 @@
     {{- fail "several replicas need at least 3 founders, because a single one can found a second cluster after losing its volume" }}
   {{- end }}
   {{- $isForced := get (.flags | default dict) "force-new-cluster" | toString | lower | regexMatch "^(1|t|true)$" }}
-  {{- if and $isForced (gt (int .replicas) 3) }}
+  {{- if and $isForced (gt (int .replicas) 1) }}
     {{- fail "with flags.force-new-cluster, each pod with data could start its own cluster; name one in recoverFrom instead" }}
   {{- end }}
   {{- if and .recoverFrom (not (has (trimPrefix (print $name "-") .recoverFrom) (without (toStrings (until (int .replicas))) .recoverFrom))) }}
@@ -71,4 +71,34 @@
       {{- fail (printf "the name must stay %s: keep nameOverride and fullnameOverride; to add a second cluster, first upgrade without it" .metadata.name) }}
     {{- end }}
   {{- end }}
+{{- end }}
+{{- /* An upgrade may keep the openings of its release. Releases up to 0.1.5 have recorded none. */}}
+{{- $openings := include "etcdd.openings" . | fromJsonArray }}
+{{- if .Release.IsUpgrade }}
+  {{- range dig "metadata" "annotations" "etcdd/openings" (toJson $openings) $live | fromJsonArray }}
+    {{- $openings = without $openings . }}
+  {{- end }}
+{{- end }}
+{{- if and (without $openings "issuer") (not .Values.insecure) }}
+  {{- fail (include "etcdd.insecureError" .) }}
+{{- end }}
+{{- if has "issuer" $openings }}
+  {{- fail "if tls.certManager.issuerRef is an intermediate CA, any CA below its root could certify the user root: name the intermediate's own certificate in tls.trustBundle, or set tls.certManager.issuerIsRoot=true for a root CA" }}
+{{- end }}
+
+{{- define "etcdd.insecureError" -}}
+{{- $namespace := print "--namespace " .Release.Namespace }}
+{{- $helm := printf "helm %s %s packaging/helm/etcdd %s" (ternary "upgrade" "install" .Release.IsUpgrade) .Release.Name $namespace -}}
+without peer TLS and client authentication, every pod could read and change the data.
+
+To enable both with cert-manager, add your other values to these commands:
+
+    kubectl create secret generic etcd-root {{ $namespace }} --from-literal=password="$(openssl rand -hex 24)"
+    {{ $helm }} --values packaging/helm/etcdd/values-secure.yaml
+
+To allow that access, or to keep an existing release as it is under Argo CD or `helm template`:
+
+    {{ $helm }} --set insecure=true
+
+Without cert-manager, set tls.peerSecret, tls.serverSecret and tls.clientSecret.
 {{- end }}

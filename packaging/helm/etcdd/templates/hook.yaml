@@ -3,8 +3,7 @@
 {{- $voters := include "etcdd.voters" . }}
 {{- $set := list . "autopilot" "set" }}
 
-{{- /* `helm template` always claims to install, but it finds no objects. */}}
-{{- $restores := and .Values.backup.restore (lookup "v1" "ServiceAccount" .Release.Namespace "default") }}
+{{- $restores := and .Values.backup.restore (include "etcdd.seesCluster" .) }}
 {{- if and .Release.IsInstall (or $restores (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name))) }}
 {{- /* Old data names the pods that were wanted then. A hook would run too late for `--wait`. */}}
 ---
@@ -53,6 +52,7 @@ rules:
     resources: [jobs]
     resourceNames: [{{ $name }}-members, {{ $name }}-resume]
     verbs: [get]
+  {{- include "etcdd.serviceRule" . | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -12,6 +12,15 @@ spec:
       {{- include "etcdd.selector" . | nindent 6 }}
   podMetricsEndpoints:
     - port: metrics
+      # etcd's alerts select jobs whose name contains "etcd", and take all targets that differ only
+      # in `instance` as one cluster.
+      relabelings:
+        - { action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
+        - { action: labeldrop, regex: pod }
+        {{- $job := printf "%s/%s" .Release.Namespace (include "etcdd.name" .) }}
+        {{- if not (contains "etcd" $job) }}
+        - { action: replace, replacement: {{ $job }}-etcdd, targetLabel: job }
+        {{- end }}
 {{- end }}
 {{- if .Values.monitoring.rules }}
 ---

@@ -20,6 +20,7 @@ spec:
   publishNotReadyAddresses: true
   selector:
     {{- include "etcdd.selector" . | nindent 4 }}
+  {{- /* A job adds the port `founded`. From then on, empty members bootstrap no empty cluster. */}}
   ports:
     - { name: client, port: 2379 }
     - { name: peer, port: 2380 }

@@ -12,6 +12,7 @@ metadata:
   annotations:
     etcdd/chart: {{ quote .Template.BasePath }}
     etcdd/founders: {{ include "etcdd.founders" . }}
+    etcdd/openings: {{ include "etcdd.openings" . | quote }}
     etcdd/size: {{ include "etcdd.voters" . }} of {{ .Values.replicas }}
 spec:
   replicas: {{ .Values.replicas }}
@@ -34,7 +35,7 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: { storage: {{ quote .Values.storage.size }} }
+          requests: { storage: {{ include "etcdd.volumeSize" . | quote }} }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

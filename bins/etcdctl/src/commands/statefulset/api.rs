@@ -74,6 +74,16 @@ impl<'a> KubernetesApi<'a> {
         self.request(method, &format!("/api/v1/namespaces/{}/pods/{name}", self.namespace), body)
     }
 
+    pub(super) fn service(
+        &self,
+        method: Method,
+        name: &str,
+        body: Option<Value>,
+    ) -> Result<Option<Value>, CliFailure> {
+        let path = format!("/api/v1/namespaces/{}/services/{name}", self.namespace);
+        self.request(method, &path, body)
+    }
+
     pub(super) fn job(&self, name: &str) -> Result<Option<Value>, CliFailure> {
         let path = format!("/apis/batch/v1/namespaces/{}/jobs/{name}", self.namespace);
         self.request(Method::GET, &path, None)
