@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 
 use journal::{Fault, FaultKind};
 use tokio::time;
-use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 
 use crate::secure::PostgresTlsConnector;
@@ -157,8 +156,7 @@ async fn open(
 }
 
 /// Logs in with each allowed TLS mode in order. Like libpq, it falls back to the next mode if the
-/// handshake fails, or if the server has no `pg_hba.conf` rule for such a connection. Unix sockets
-/// never use TLS.
+/// handshake fails, or if the server has no `pg_hba.conf` rule for such a connection.
 async fn log_in(
     settings: &PostgresSettings,
     host: &PostgresHost,
@@ -174,8 +172,7 @@ async fn log_in(
     }
     let mut details = Vec::new();
     let mut kind = FaultKind::Refused;
-    for mode in if host.socket_path().is_some() { &[SslMode::Disable] } else { settings.ssl_modes }
-    {
+    for mode in settings.ssl_modes(host) {
         let stream = PostgresSocket::connect(connector, host, read_count).await;
         let stream =
             stream.map_err(|error| Fault::new(FaultKind::Unreachable, error.to_string()))?;
@@ -195,7 +192,11 @@ async fn log_in(
         }
     }
     details.dedup();
-    Err(Fault::new(kind, details.join(", and then: ")))
+    let mut detail = details.join(", and then: ");
+    if kind == FaultKind::Refused && settings.implies_tls(host) {
+        detail += " (a remote host must offer TLS, unless the URL has sslmode=prefer)";
+    }
+    Err(Fault::new(kind, detail))
 }
 
 /// Combines the faults of all hosts into one. It takes its kind from the host that is most likely

@@ -9,7 +9,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 
 use crate::password::PasswordSource;
-use crate::url::{EnvLookup, PostgresUrl};
+use crate::url::{EnvLookup, PostgresHost, PostgresUrl};
 
 /// How long a host may be silent during login, unless the URL sets `connect_timeout`. This leaves
 /// time to retransmit a lost packet. An unreachable host delays the attempt on the next host by
@@ -45,8 +45,8 @@ pub(crate) struct PostgresSettings {
     /// attempt.
     pub(crate) login: Config,
     pub(crate) password: PasswordSource,
-    /// The TLS modes to try on each host, in order.
-    pub(crate) ssl_modes: &'static [SslMode],
+    /// The TLS modes that `sslmode` stands for, or that are the default on this machine.
+    ssl_modes: &'static [SslMode],
     pub(crate) connector: Connector,
     /// Whether the server's certificate must match its host name.
     pub(crate) verifies_hostname: bool,
@@ -112,6 +112,23 @@ impl PostgresSettings {
             connector: connector.with_connect_timeout(connect_timeout),
             connect_timeout,
         })
+    }
+
+    /// Returns whether `host` must use TLS although the URL has no `sslmode`. libpq would fall back
+    /// to plaintext, and send all keys over the network.
+    pub(crate) fn implies_tls(&self, host: &PostgresHost) -> bool {
+        self.url.value("sslmode").is_none() && host.socket_path().is_none() && !host.is_loopback()
+    }
+
+    /// Returns the TLS modes to try on `host`, in order. Unix sockets never use TLS.
+    pub(crate) fn ssl_modes(&self, host: &PostgresHost) -> &'static [SslMode] {
+        if host.socket_path().is_some() {
+            &[SslMode::Disable]
+        } else if self.implies_tls(host) {
+            &[SslMode::Require]
+        } else {
+            self.ssl_modes
+        }
     }
 }
 
@@ -254,6 +271,22 @@ mod tests {
             password(url_with_password, Some(&file)),
             Err(PostgresSettingsError::Url(_))
         ));
+    }
+
+    #[test]
+    fn a_remote_host_gets_plaintext_only_with_an_explicit_sslmode() {
+        let allows_plaintext = |rest: &str, from_env: Option<&str>| {
+            let environment = |name: &str| from_env.filter(|_| name == "PGSSLMODE").map(Into::into);
+            let url = format!("postgres://a@{rest}");
+            let settings = PostgresSettings::new(&url, "a", None, &environment).unwrap();
+            let modes = settings.url.hosts.iter().map(|host| settings.ssl_modes(host));
+            Vec::from_iter(modes.map(|modes| modes != [SslMode::Require]))
+        };
+        assert_eq!(allows_plaintext("db.test,10.0.0.1,localhost", None), [false, false, true]);
+        assert_eq!(allows_plaintext("127.0.0.2,[::1],%2Frun", None), [true; 3]);
+        assert_eq!(allows_plaintext("localhost?hostaddr=10.0.0.1", None), [false]);
+        assert_eq!(allows_plaintext("db.test?sslmode=prefer", None), [true]);
+        assert_eq!(allows_plaintext("db.test", Some("disable")), [true]);
     }
 
     #[test]

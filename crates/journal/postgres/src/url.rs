@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
@@ -210,6 +211,12 @@ impl PostgresHost {
         let port = port.filter(|port| *port > 0).ok_or(PostgresUrlError::InvalidPort)?;
         let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
         Ok(Self { name: name.to_owned(), port, address })
+    }
+
+    /// Returns whether a TCP connection to the server stays on this machine.
+    pub(crate) fn is_loopback(&self) -> bool {
+        let host = self.address.as_ref().unwrap_or(&self.name);
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 
     /// Returns the path of the server's Unix socket, or `None` if the server is reached over TCP.
