@@ -24,6 +24,12 @@ use crate::{BadConfig, RawSettings};
 /// the leader by at most this interval.
 const LEARNER_PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
 
+/// grpc-go's limit for a connection attempt and for a ping, which applies if the flag is 0.
+const GRPC_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
+
+/// A ping interval that no discovery reaches. It stands for 0, which disables pings in etcd.
+const NO_PINGS: Duration = Duration::from_secs(365 * 24 * 3_600);
+
 /// The settings for cluster discovery, consistency checks, disaster recovery and etcdd's
 /// extensions.
 #[derive(Clone, Debug)]
@@ -320,10 +326,11 @@ fn discovery_client(settings: &RawSettings) -> Result<client::Options, BadConfig
     Ok(client::Options {
         tls: is_secure.then_some(tls),
         credentials: (!name.is_empty() && !password.is_empty()).then_some(user),
-        connect_timeout: duration("dial-timeout").unwrap_or(defaults.connect_timeout),
+        connect_timeout: duration("dial-timeout").unwrap_or(GRPC_TIMEOUT_DEFAULT),
+        // With 0, each of etcd's requests would expire at once, and the member would never start.
         timeout: duration("request-timeout").or(defaults.timeout),
-        keep_alive_every: duration("keepalive-time").unwrap_or(defaults.keep_alive_every),
-        keep_alive_timeout: duration("keepalive-timeout").unwrap_or(defaults.keep_alive_timeout),
+        keep_alive_every: duration("keepalive-time").unwrap_or(NO_PINGS),
+        keep_alive_timeout: duration("keepalive-timeout").unwrap_or(GRPC_TIMEOUT_DEFAULT),
         ..defaults
     })
 }
@@ -338,4 +345,22 @@ pub fn format_initial_cluster<'a>(
     let mut entries: Vec<String> = members.into_iter().flat_map(urls).collect();
     entries.sort_unstable();
     entries.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    #[test]
+    fn a_zero_discovery_duration_lifts_the_limit_as_in_etcd() {
+        let flags = ["dial-timeout", "keepalive-time", "keepalive-timeout"]
+            .map(|name| format!("--discovery-{name}=0"));
+        let config = Config::from_flags(flags.iter().map(String::as_str)).unwrap();
+        let options = config.cluster.discovery_client;
+        assert_eq!(
+            [options.connect_timeout, options.keep_alive_every, options.keep_alive_timeout],
+            [GRPC_TIMEOUT_DEFAULT, NO_PINGS, GRPC_TIMEOUT_DEFAULT]
+        );
+    }
 }
