@@ -13,8 +13,8 @@ use std::time::Duration;
 use tls::rustls::pki_types::DnsName;
 use urls::{Scheme, Url, Urls};
 
-use crate::flags::RawSettings;
-use crate::inheritance::inherited_flags;
+use crate::flags::{RawSettings, StartupNotice};
+use crate::inheritance::{flag_resembling, inherited_flags};
 use crate::invalid::BadConfig;
 
 /// The flag that lists the age public keys to which scheduled backups are encrypted.
@@ -112,6 +112,15 @@ pub enum AutopilotFlagError {
     /// A backup recipient is not an age public key.
     #[error("--backup-encrypt-to takes public keys, which begin with age1")]
     NotAPublicKey,
+    /// The list of backup recipients is empty, probably because a shell variable is unset.
+    #[error("--backup-encrypt-to is empty; pass a public key, or omit it for plaintext backups")]
+    NoRecipients,
+    /// An environment variable or a file key with this name was meant to list the recipients.
+    #[error(
+        "{0} has no effect, so backups would be plaintext; set ETCD_BACKUP_ENCRYPT_TO, or \
+         backup-encrypt-to if there is a --config-file"
+    )]
+    IgnoredRecipients(String),
     /// The SANs exceed this many bytes.
     #[error("--tls-san must have at most {0} bytes")]
     SansTooLong(usize),
@@ -244,6 +253,9 @@ fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> 
             return Err(AutopilotFlagError::MissingFlag(flag, required));
         }
     }
+    if settings.is_set_explicitly(RECIPIENTS_FLAG) && saves_plaintext(settings) {
+        return Err(AutopilotFlagError::NoRecipients);
+    }
     if is_set("journal") && (is_set("autopilot") || is_set("leader-priority")) {
         return Err(AutopilotFlagError::Journal);
     }
@@ -254,6 +266,30 @@ fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> 
     Ok(())
 }
 
+fn saves_plaintext(settings: &RawSettings) -> bool {
+    !settings.text("backup-target").is_empty() && settings.text(RECIPIENTS_FLAG).is_empty()
+}
+
+/// Fails if backups would be plaintext, although one of the environment `variables` or an unknown
+/// key of the configuration file asks for encryption. etcd ignores such names, so other misspelled
+/// settings do not keep a member from starting.
+pub(crate) fn check_ignored_recipients(
+    settings: &RawSettings,
+    variables: &[(String, String)],
+) -> Result<(), AutopilotFlagError> {
+    let keys = settings.notices.iter().filter_map(|notice| match notice {
+        StartupNotice::UnknownKey(key) => Some(key),
+        _ => None,
+    });
+    let names = variables.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name);
+    match names.chain(keys).find(|name| flag_resembling(name) == Some(RECIPIENTS_FLAG)) {
+        Some(name) if saves_plaintext(settings) => {
+            Err(AutopilotFlagError::IgnoredRecipients(name.clone()))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn peer_urls(settings: &RawSettings, flag: &str) -> Result<Vec<Url>, AutopilotFlagError> {
     let mut urls: Vec<Url> =
         settings.urls_if_any(flag).iter().flat_map(Urls::iter).cloned().collect();
@@ -262,5 +298,31 @@ fn peer_urls(settings: &RawSettings, flag: &str) -> Result<Vec<Url>, AutopilotFl
     match urls.iter().find(|url| !matches!(url.scheme(), Scheme::Http | Scheme::Https)) {
         Some(url) => Err(AutopilotFlagError::UrlScheme(flag.to_string(), url.to_string())),
         None => Ok(urls),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Config, parse};
+
+    #[test]
+    fn an_empty_list_of_recipients_is_rejected() {
+        let error = Config::from_flags(["--backup-target=/b", "--backup-encrypt-to="]).unwrap_err();
+        assert!(error.to_string().contains("--backup-encrypt-to is empty"), "{error}");
+        Config::from_flags(["--backup-target=/b"]).unwrap();
+    }
+
+    #[test]
+    fn a_misspelled_variable_does_not_lead_to_plaintext_backups() {
+        for name in ["ETCDD_BACKUP_ENCRYPT_TO", "etcd_backup_encrypt_to", "BACKUP_ENCRYPT_TO"] {
+            let parse = |flags: &[&str]| {
+                parse(flags.iter().map(|flag| flag.to_string()), [(name.into(), "age1a".into())])
+            };
+            let error = parse(&["--backup-target=/b"]).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("{name} has no effect")), "{error}");
+            // A script may pass its own variable on to the flag.
+            parse(&["--backup-target=/b", "--backup-encrypt-to=age1a"]).unwrap();
+            parse(&[]).unwrap();
+        }
     }
 }

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use crate::secrets::{REDACTED, SECRET_FLAGS, redact_url_credentials};
 
 use crate::advertise::{host_name, local_addresses, reachable_urls, urls_like_bootstrap_members};
+use crate::autopilot::check_ignored_recipients;
 use crate::file::ConfigFile;
 use crate::gates::FeatureGates;
 use crate::legacy_flags::LegacyFlag;
@@ -150,8 +151,9 @@ pub fn parse(
     if settings.bool("version") {
         return Ok(Invocation::Version);
     }
-    let variables = variables.into_iter().filter(|(name, _)| name.starts_with(ENV_VAR_PREFIX));
-    let variables: BTreeMap<String, String> = variables.collect();
+    let environment = Vec::from_iter(variables);
+    let variables = environment.iter().filter(|(name, _)| name.starts_with(ENV_VAR_PREFIX));
+    let variables: BTreeMap<String, String> = variables.cloned().collect();
     let files = [
         settings.text("config-file"),
         variables.get(CONFIG_FILE_ENV_VAR).map_or("", String::as_str),
@@ -164,6 +166,7 @@ pub fn parse(
             settings.apply_derived_defaults()?;
         }
     }
+    check_ignored_recipients(&settings, &environment).map_err(FlagParseError::invalid)?;
     settings.add_no_effect_notices();
     Ok(Invocation::Run(settings))
 }

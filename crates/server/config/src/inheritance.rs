@@ -43,12 +43,17 @@ pub fn is_inherited(name: &str, value: &str) -> bool {
 /// `ETCDD_LOG_LEVEL`. Returns `None` if `name` is already correct, or resembles no flag.
 #[must_use]
 pub fn suggest_env_var(name: &str) -> Option<String> {
+    let variable = format!("ETCD_{}", flag_resembling(name)?.to_uppercase().replace('-', "_"));
+    (variable != name).then_some(variable)
+}
+
+/// Returns the flag that `name` stands for, in any case and with or without a prefix.
+pub(crate) fn flag_resembling(name: &str) -> Option<&'static str> {
     let lower = name.to_lowercase().replace('_', "-");
     let flag = ["etcdd-", "etcd-", "-"]
         .iter()
         .fold(&*lower, |rest, prefix| rest.trim_start_matches(prefix));
-    let variable = format!("ETCD_{}", find(flag)?.name.to_uppercase().replace('-', "_"));
-    (variable != name).then_some(variable)
+    Some(find(flag)?.name)
 }
 
 /// Returns the flags that a joining machine must inherit to run with these settings. Flags are
