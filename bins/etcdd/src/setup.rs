@@ -59,7 +59,7 @@ static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
         "move",
         "",
         "Changes the address of this machine, and starts its member with the same data.\n\n\
-         A running peer must reach the new address. The other voters must have a quorum, except\n\
+         All running peers must reach the new address. The other voters must have a quorum, except\n\
          with --force. Stop the member first if systemd does not run it. After an interruption,\n\
          repeat the command.",
         |flags| prepare_and_start(SetupContext::existing(flags), relocate::run),

@@ -16,12 +16,11 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use autopilot::settings;
 use member::Config;
 use pki::{MachineDir, Variables};
 
 use super::unit;
-
-const SYSTEM_CONFIG_PATH: &str = "/etc/etcdd/etcdd.conf";
 
 /// A copy of `etcdd.conf` as the setup commands last wrote it. An operator can restore a damaged
 /// file from it.
@@ -68,23 +67,17 @@ pub(super) struct ConfigLoader {
 }
 
 impl ConfigLoader {
-    /// Creates a loader. It reads [`SYSTEM_CONFIG_PATH`] immediately, because `etcdd verify` drops
+    /// Creates a loader. It reads the system file immediately, because `etcdd verify` drops
     /// root privileges afterwards.
     pub(super) fn new(directory: &MachineDir) -> Result<Self, String> {
-        let (path, mut base) = (Path::new(SYSTEM_CONFIG_PATH), Variables::new());
+        let (path, mut base) = (Path::new(MachineDir::SYSTEM_CONFIGURATION), Variables::new());
         if unit::uses_directory(directory) && path.exists() {
-            let ignored;
-            (base, ignored) = pki::read_valid_variables(path)?;
-            ignored.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+            base = settings::read_file(path)?;
         }
-        if !unit::runs_member(directory) {
+        if unit::runs_member(directory) {
+            check_no_config_file(path, &base)?;
+        } else {
             base.extend(process_env());
-        } else if base.get(&env_var_name("config-file")).is_some_and(|file| !file.is_empty()) {
-            let machine_file = directory.file(MachineDir::CONFIGURATION);
-            eprintln!(
-                "Warning: with ETCD_CONFIG_FILE in {SYSTEM_CONFIG_PATH}, the member ignores {}",
-                machine_file.display()
-            );
         }
         base.remove(&env_var_name("config-file"));
         Ok(Self { directory: directory.clone(), base_vars: base })
@@ -111,6 +104,24 @@ impl ConfigLoader {
     /// Returns the effective value of a flag, from any source.
     pub(super) fn setting(&self, flag: &str) -> Result<Option<String>, String> {
         Ok(self.env_vars()?.remove(&env_var_name(flag)).filter(|value| !value.is_empty()))
+    }
+
+    /// Fails unless the saved configuration has this value for `flag`, because a machine that is
+    /// set up ignores a command's flags. The value from the setup is accepted too, so that a
+    /// container can rerun its command after an operator has edited the file.
+    pub(super) fn check_saved(&self, flag: &str, value: &str) -> Result<(), String> {
+        let (name, original) = (env_var_name(flag), self.directory.file(ORIGINAL_COPY));
+        if self.setting(flag)?.unwrap_or_default() == value
+            || pki::read_variables(&original)
+                .is_ok_and(|it| it.get(&name).is_some_and(|it| it == value))
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "this machine is already set up, so --{flag} would have no effect; omit it, or set \
+             {name} in {} first",
+            self.path().display()
+        ))
     }
 
     /// Returns the flags in the machine's `etcdd.conf`, or none if the file does not exist.
@@ -186,7 +197,8 @@ impl ConfigLoader {
         if !path.exists() {
             return Ok(Variables::new());
         }
-        let variables = pki::read_variables(&path)?;
+        let variables = settings::read_file(&path)?;
+        check_no_config_file(&path, &variables)?;
         let mut names = REQUIRED_FLAGS.into_iter().map(env_var_name);
         let Some(missing) = names.find(|name| variables.get(name).is_none_or(String::is_empty))
         else {
@@ -201,6 +213,18 @@ impl ConfigLoader {
             path.display()
         ))
     }
+}
+
+/// Fails if the file at `path` makes a member under systemd ignore all other variables.
+fn check_no_config_file(path: &Path, variables: &Variables) -> Result<(), String> {
+    let name = env_var_name("config-file");
+    if variables.get(&name).is_none_or(String::is_empty) {
+        return Ok(());
+    }
+    Err(format!(
+        "with {name}, the member would ignore its certificates and flags; remove it from {}",
+        path.display()
+    ))
 }
 
 fn env_var_name(flag: &str) -> String {

@@ -76,8 +76,16 @@ impl<'a> SetupContext<'a> {
                 .chain(flags.strings(TLS_SAN.name).to_vec());
             ctx.extra_flags.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
         }
-        if flags.is_set(DATA_DIR.name) && !ctx.config_path().exists() {
-            ctx.data_dir = absolute(flags.string(DATA_DIR.name))?;
+        if flags.is_set("token-file") && flags.string("token-file").is_empty() {
+            return Err("--token-file is empty".to_owned());
+        }
+        if flags.is_set(DATA_DIR.name) {
+            let data_dir = absolute(flags.string(DATA_DIR.name))?;
+            if ctx.config_path().exists() {
+                ctx.loader.check_saved(DATA_DIR.name, &data_dir.to_string_lossy())?;
+            } else {
+                ctx.data_dir = data_dir;
+            }
         }
         Ok(ctx)
     }
@@ -189,7 +197,7 @@ impl<'a> SetupContext<'a> {
         // one.
         self.directory.credential()?;
         let (credential, path) = (self.credential(None)?, self.config_path());
-        self.warn_about_ignored(&self.extra_flags)?;
+        self.check_saved(&self.extra_flags)?;
         print_line(&format!(
             "This machine is already set up as {}, and nothing was changed. Its flags are in {}.",
             credential.name,
@@ -197,18 +205,21 @@ impl<'a> SetupContext<'a> {
         ))
     }
 
-    /// Warns about each of `flags` that differs from the saved configuration. Once a machine is set
-    /// up, its member uses that configuration, and ignores the command's flags.
-    pub(super) fn warn_about_ignored(&self, flags: &MemberFlags) -> Result<(), String> {
-        for (name, value) in self.merged_extra_flags(&self.loader.stored_flags()?) {
-            if flags.contains_key(&name) && self.loader.setting(&name)?.unwrap_or_default() != value
-            {
-                eprintln!(
-                    "Warning: --{name} is ignored; set it in {}",
-                    self.config_path().display()
-                );
-            }
+    /// Fails if one of `flags` differs from the saved configuration.
+    pub(super) fn check_saved(&self, flags: &MemberFlags) -> Result<(), String> {
+        let merged = self.merged_extra_flags(&self.loader.stored_flags()?).into_iter();
+        merged
+            .filter(|(name, _)| flags.contains_key(name))
+            .try_for_each(|(name, value)| self.loader.check_saved(&name, &value))
+    }
+
+    /// Fails with `reason`, unless this process is about to become the member. A container reruns
+    /// its command at each start, and its cluster may need the member, so it only gets a warning.
+    pub(super) fn fail_unless_member(&self, reason: String) -> Result<(), String> {
+        if !self.flags.bool(START.name) || unit::runs_member(&self.directory) {
+            return Err(reason);
         }
+        eprintln!("Warning: {reason}");
         Ok(())
     }
 
@@ -278,6 +289,12 @@ impl<'a> SetupContext<'a> {
             return Err(format!("--{name} cannot follow `--`, because this command decides it"));
         }
         let mut flags = default_member_flags();
+        // The machine's file overrides the system file, so a default must not hide a value there.
+        for (name, value) in flags.iter_mut().filter(|(name, _)| *name != "feature-gates") {
+            if let Some(configured) = self.loader.setting(name)? {
+                *value = configured;
+            }
+        }
         flags.extend(fixed.into_iter().map(|(name, value)| (name.to_owned(), value)));
         // Filter the shared flags, because a cluster created by release 0.1.3 also stores flags
         // that are specific to its first machine.
@@ -287,6 +304,8 @@ impl<'a> SetupContext<'a> {
                 .into_iter()
                 .filter(|(name, shared_value)| config::is_inherited(name, shared_value)),
         );
+        // Releases up to 0.1.5 accept an empty list of recipients, and pass it on.
+        flags.retain(|name, value| name != config::RECIPIENTS_FLAG || !value.is_empty());
         flags.extend(self.loader.stored_flags()?);
         flags.extend(self.merged_extra_flags(&flags));
         config::check_retention(&self.extra_flags).map_err(|error| error.to_string())?;
@@ -374,7 +393,17 @@ fn parse_extra_flags(args: &[String]) -> Result<MemberFlags, String> {
             (flag, args.next_if(|next| !next.starts_with("--")).map_or("true", String::as_str))
         });
         let is_path = ["backup-spill-dir", "backup-target", "wal-dir"].contains(&name);
-        flags.insert(name.to_owned(), if is_path { absolute_target(value)? } else { value.into() });
+        // An empty value typically comes from an unset shell variable.
+        if value.is_empty() && ["backup-target", config::RECIPIENTS_FLAG].contains(&name) {
+            return Err(format!("--{name} is empty; give it a value, or omit it"));
+        }
+        let is_list = ["feature-gates", config::RECIPIENTS_FLAG, TLS_SAN.name].contains(&name);
+        let value = match flags.get(name) {
+            Some(earlier) if is_list => format!("{earlier},{value}"),
+            _ if is_path => absolute_target(value)?,
+            _ => value.to_owned(),
+        };
+        flags.insert(name.to_owned(), value);
     }
     Ok(flags)
 }

@@ -65,7 +65,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let (mut other_flags, overrides) =
         (ctx.extra_flags.clone(), [(FLAG.into(), "true".into())].into());
     other_flags.remove(FLAG);
-    ctx.warn_about_ignored(&other_flags)?;
+    ctx.check_saved(&other_flags)?;
     let mut config = ctx.loader.config_with(&overrides)?;
     // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
     // updated below, it would treat the other machines as removed by an operator.

@@ -20,7 +20,8 @@ use client::{Client, Reason};
 use cmdline::flags::{Flag, FlagType};
 use member::{Config, Member};
 use pki::{
-    CaState, CertificateAuthority, ClusterCache, Keyring, MachineCredential, MachineDir, SigningCas,
+    CaState, CertificateAuthority, ClusterCache, JoinToken, Keyring, MachineCredential, MachineDir,
+    SigningCas,
 };
 use proto::autopilotpb::TokenCreateRequest;
 use services::{Autopilot, Caller, Status};
@@ -196,10 +197,13 @@ fn handle_rerun(ctx: &SetupContext<'_>) -> Result<(), String> {
         && directory.can_sign()
         && directory.ca_state().is_ok_and(|it| it.has_expired())
     {
-        // Do not fail if the CA in the flags is unusable. The member must still start, so that it
-        // can fetch the new CA from another machine.
-        let Ok(ca) = ca_from_flags(ctx).inspect_err(|reason| eprintln!("Warning: {reason}")) else {
-            return ctx.report_already_set_up();
+        let ca = match ca_from_flags(ctx) {
+            Ok(ca) => ca,
+            // A running member can still fetch the new CA from another machine.
+            Err(reason) => {
+                ctx.fail_unless_member(reason.into())?;
+                return ctx.report_already_set_up();
+            }
         };
         let mut keyring = directory.keyring()?.with_client_ca(ca)?;
         keyring.state.version += 1;
@@ -234,6 +238,8 @@ async fn bootstrap(
         proto::message!(TokenCreateRequest { life_seconds: TOKEN_TTL.as_secs().cast_signed() });
     let token = pilot.token_create(&Caller::default(), request).await;
     let token = token.map_err(|status| status.message().to_owned())?.token;
+    let token_hash = pki::hash(token.parse::<JoinToken>()?.secret);
+    ctx.directory.set(MachineDir::FIRST_TOKEN, Some(&token_hash))?;
     member.stop().await.map_err(|error| error.to_string())?;
 
     let flags = ctx.member_flags(&credential, &inherited_flags)?;
@@ -404,6 +410,8 @@ async fn register(
         }
         // An empty list of member names lets a member with any name join.
         registry.names.clear();
+        // A restored token may have ended since the backup.
+        registry.tokens.clear();
         machines::register(registry, credential);
         let stored_ca_state =
             serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();

@@ -90,6 +90,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
                 return launch::verify_if_new(ctx)
                     .and_then(|()| print_line("This machine has new certificates."));
             }
+            if has_missed_rotation {
+                ctx.fail_unless_member("this machine got no certificates; repeat this".into())?;
+            }
         } else {
             eprintln!(
                 "Warning: ignoring the token, which names a CA that this machine does not use; if \
@@ -155,16 +158,19 @@ async fn enroll(
     let response = response.map_err(join_error)?;
     let flags = ctx.member_flags(&credential, &response.flags)?;
     let (config, settings) = (ctx.loader.config_with(&flags)?, directory.cache().settings);
+    let effective = config.with_live_settings(&settings).map_err(|error| error.to_string())?;
+    if ctx.extra_flags.contains_key(context::TLS_SAN.name)
+        && !sans.is_subset(&effective.cluster.autopilot.sans)
+    {
+        return Err("the cluster's shared tls-san overrides --tls-san; omit the flag, or add its \
+                    names with `etcdctl config set`, and repeat this command"
+            .to_owned());
+    }
     for name in ctx.extra_flags.keys().filter(|name| settings.contains_key(*name)) {
         eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
     }
     // Only warn, because the cluster may need this member while the backup target is down.
-    if let Err(reason) = launch::check_backup_target(
-        ctx,
-        &config.with_live_settings(&settings).map_err(|error| error.to_string())?,
-    )
-    .await
-    {
+    if let Err(reason) = launch::check_backup_target(ctx, &effective).await {
         eprintln!("Warning: {reason}");
     }
     // Reissue the certificates, because the first ones were requested before the machine inherited
@@ -242,7 +248,7 @@ async fn refresh_enrollment(ctx: &SetupContext<'_>, token: &JoinToken) -> Result
         Err(EnrolmentError::Unavailable(reason)) => {
             print_line(&format!("No member answers: {reason}"))?
         }
-        Err(EnrolmentError::Refused(reason)) if ctx.has_data() => eprintln!("Warning: {reason}"),
+        Err(EnrolmentError::Refused(reason)) if ctx.has_data() => ctx.fail_unless_member(reason)?,
         Err(error) => {
             let paths = [&ctx.directory.0, &ctx.data_dir].map(|it| it.display().to_string());
             let paths = paths.join(" and ");

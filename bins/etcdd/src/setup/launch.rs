@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use autopilot::{backups, settings};
+use autopilot::backups;
 use member::{Config, Member};
 use nix::libc::O_NOFOLLOW;
 use nix::unistd::{Gid, Group, User, geteuid};
@@ -62,7 +62,6 @@ fn verify(ctx: &SetupContext<'_>) -> Result<(), String> {
 /// removes the join token from the process's arguments.
 pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
     let owner = chown_to_service_user(ctx)?;
-    settings::ignored_lines(&ctx.directory).iter().for_each(|line| eprintln!("Warning: {line}"));
     if !ctx.is_system_dir() && ctx.flags.is_set(context::DIR.name) {
         let path = ctx.directory.0.to_string_lossy();
         print_line(&format!("For etcdctl, run: export ETCDD_DIR={}", shell_quote(&path)?))?;

@@ -169,13 +169,12 @@ async fn check_reachable_from_peers(
             }
         }
     }
-    if !is_reached && !failures.is_empty() {
+    if !failures.is_empty() {
         return Err(format!("nothing was changed: {}; check the firewall", failures.join("; ")));
     }
     if !is_reached && needs_confirmation {
         return Err("nothing was changed: no peer has tried the new address; repeat this".into());
     }
-    failures.iter().for_each(|describe_failure| eprintln!("Warning: {describe_failure}"));
     Ok(())
 }
 

@@ -116,7 +116,7 @@ pub(super) async fn select_backup(
         );
     }
     let (secrets, recipients) = read_secrets(ctx, &store, &backup, &newest).await?;
-    let recipients = recipients_from_flag_or(ctx, recipients);
+    let recipients = ctx.extra_flags.get(RECIPIENTS_FLAG).cloned().unwrap_or(recipients);
     Ok(Some(RestoreSource {
         config,
         backup,
@@ -127,15 +127,6 @@ pub(super) async fn select_backup(
         secrets,
         recipients,
     }))
-}
-
-fn recipients_from_flag_or(ctx: &SetupContext<'_>, previous: String) -> String {
-    let Some(flag_value) = ctx.extra_flags.get(RECIPIENTS_FLAG) else { return previous };
-    // Warn, because an empty value may come from an unset shell variable.
-    if flag_value.is_empty() && !previous.is_empty() {
-        eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
-    }
-    flag_value.clone()
 }
 
 fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreConfig {
@@ -271,9 +262,6 @@ pub(super) fn update_registry(
         None => {}
     }
     secrets.iter().for_each(|secrets| secrets.apply_revocations(registry));
-    if backup.number != newest.number {
-        registry.tokens.clear();
-    }
     if let Some(recipients) = Some(source.recipients.clone()).filter(|it| !it.is_empty()) {
         // The old cluster's machines still have the old key in their flags. So also store the
         // recipients as a shared setting, which overrides the flags of every member.

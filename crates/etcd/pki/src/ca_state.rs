@@ -183,6 +183,12 @@ impl CaState {
             .collect()
     }
 
+    /// Returns the fingerprints of the retired peer CAs.
+    #[must_use]
+    pub fn retired_fingerprints(&self) -> Vec<String> {
+        self.retired.iter().flat_map(|[_, ca]| CertificateAuthority::fingerprint(ca)).collect()
+    }
+
     /// Returns whether this is a later state of the same cluster as `other`. This check keeps an
     /// old snapshot, or a snapshot of another cluster, from changing a machine's CAs.
     #[must_use]

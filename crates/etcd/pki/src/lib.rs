@@ -27,6 +27,7 @@
 pub mod bundle;
 mod ca;
 mod ca_state;
+mod environment;
 mod error;
 mod files;
 mod keyring;
@@ -39,11 +40,9 @@ pub use ca::{
     USER_SERIAL_SUFFIX, issued_at, lifetime_of, new_user_serial,
 };
 pub use ca_state::{CaPair, CaState, RotationPhase};
+pub use environment::{Variables, read_systemd_variables, read_variables, write_variables};
 pub use error::Error;
-pub use files::{
-    Variables, make_directory, read, read_password, read_valid_variables, read_variables, replace,
-    write, write_variables,
-};
+pub use files::{make_directory, read, read_password, replace, write};
 pub use keyring::{
     CertificateProfile, IssuedCertificates, Keyring, MachineCredential, MachineKeys,
     MachinePublicKeys, SigningCas, is_external_ca,

@@ -19,8 +19,9 @@ use urls::Url;
 use crate::bundle;
 use crate::ca::{PrivateKey, lifetime_of};
 use crate::ca_state::CaPair;
+use crate::environment::{Variables, write_variables};
 use crate::error::Error;
-use crate::files::{Variables, read, read_if_present, remove, write, write_variables};
+use crate::files::{read, read_if_present, remove, write};
 use crate::keyring::{
     CertificateProfile, IssuedCertificates, Keyring, LOOPBACK, MachineCredential, MachineKeys,
 };
@@ -78,6 +79,10 @@ impl MachineDir {
     /// A marker file that exists after the machine's address has changed, until the member has
     /// reported the new address to the cluster.
     pub const MOVING: &str = "moving";
+    /// Holds the hash of the join token that `etcdd init` has printed, while that token is needed.
+    pub const FIRST_TOKEN: &str = "first-token";
+    /// The environment file that the packaged systemd unit reads before the machine's own.
+    pub const SYSTEM_CONFIGURATION: &str = "/etc/etcdd/etcdd.conf";
     /// The machine directory that the packaged systemd unit uses.
     pub const SYSTEM_PATH: &str = "/etc/etcdd/machine";
 

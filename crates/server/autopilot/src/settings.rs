@@ -10,6 +10,7 @@
 //! A *live* setting is one that can change at runtime. [`Pilot`] is the handle to the local member.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
 
 use config::{AutoCompaction, Config, RECIPIENTS_FLAG};
@@ -76,17 +77,27 @@ pub fn write_metrics(pilot: &Pilot, page: &mut Page) {
     }
 }
 
-/// Returns a warning for each line of `etcdd.conf` that looks like a flag, but has no effect.
-#[must_use]
-pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
-    let path = directory.file(MachineDir::CONFIGURATION);
-    let text = pki::read(&path).unwrap_or_default();
-    let warning_for = |line: &str| {
-        let name = line.trim().trim_start_matches("export ").split(['=', ':', ' ', '\t']).next()?;
-        let intended = config::suggest_env_var(name)?;
-        Some(format!("{}: {name} is ignored; write {intended}=VALUE", path.display()))
-    };
-    text.lines().filter_map(warning_for).collect()
+/// Reads an `etcdd.conf` as systemd does.
+///
+/// # Errors
+///
+/// Returns an error that names the first line that is malformed, or that misspells a flag.
+pub fn read_file(path: &Path) -> Result<Variables, pki::Error> {
+    pki::read_systemd_variables(path, config::suggest_env_var)
+}
+
+/// Checks the `etcdd.conf` files that configure this machine's member, because systemd starts the
+/// member without the lines that it does not understand.
+///
+/// # Errors
+///
+/// Fails like [`read_file`].
+pub fn check_files(directory: &MachineDir) -> Result<(), pki::Error> {
+    let is_system = directory.0 == Path::new(MachineDir::SYSTEM_PATH);
+    let system_file = is_system.then(|| MachineDir::SYSTEM_CONFIGURATION.into());
+    let paths = system_file.into_iter().chain([directory.file(MachineDir::CONFIGURATION)]);
+    // systemd reads the files as root, so the member's user may have no access to them.
+    paths.filter(|path| File::open(path).is_ok()).try_for_each(|path| read_file(&path).map(drop))
 }
 
 pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {

@@ -60,9 +60,7 @@ impl Member {
         if let Some(directory) =
             checked.config.cluster.autopilot.machine_dir.clone().map(MachineDir)
         {
-            for line in settings::ignored_lines(&directory) {
-                warn!("reason" = line, "a setting has no effect");
-            }
+            settings::check_files(&directory).map_err(|error| Error::Bootstrap(error.into()))?;
             if let Err(error) = certificates::renew_if_due(&directory, &checked.config).await {
                 warn!("error" = %error, "starting with certificates that are due for renewal");
             }

@@ -6,9 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, Process, Server, WAIT_MAX};
+use integration::{Machine, Process, Server, WAIT_MAX, succeed};
 
-use super::append_setting;
+use super::leaks::BackupKey;
+use super::{RECIPIENT, append_setting};
 
 #[test]
 fn a_member_regenerates_the_files_that_it_derives() {
@@ -70,6 +71,60 @@ fn move_accepts_unknown_environment_variables_that_a_member_ignores() {
     a.stop().spawn(&["move"]).wait_for(READY_LINE);
 }
 
+/// Checks that a command exits with 1, and prints `reason`.
+#[track_caller]
+fn check_exits(command: &mut Command, reason: &str) {
+    let output = harness::output(command, "", WAIT_MAX);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && error.contains(reason), "{reason}: {error}");
+}
+
+#[test]
+fn a_line_that_the_member_would_not_get_stops_the_commands_and_the_member() {
+    let a = Machine::new("a");
+    succeed(&mut a.command(&["init", "--start=false"]));
+    let path = a.file("etcdd.conf");
+    let intact = fs::read_to_string(&path).unwrap();
+    let number = intact.lines().count() + 1;
+    // Like systemd, start the member with the variables of the valid lines.
+    let mut member = Command::new("sh");
+    member.args(["-ac", r#". "$1"; exec "$0""#]).args([&a.binary, &a.file("etcdd.conf.orig")]);
+    for (line, reason) in [
+        ("ETCDD_BACKUP_ENCRYPT_TO=", "ETCDD_BACKUP_ENCRYPT_TO has no effect; write ETCD_BACKUP"),
+        ("etcd_log_level=warn", "etcd_log_level has no effect; write ETCD_LOG_LEVEL="),
+        ("--max-txn-ops=1", "--max-txn-ops has no effect; write ETCD_MAX_TXN_OPS="),
+        ("export ETCD_LOG_LEVEL=warn", "systemd skips this line"),
+    ] {
+        fs::write(&path, format!("{intact}{line}\r\n")).unwrap();
+        let reason = format!("etcdd.conf:{number}: {reason}");
+        check_exits(&mut a.command(&["init"]), &reason);
+        check_exits(&mut member, &reason);
+    }
+    fs::write(&path, format!("{intact}ETCD_CONFIG_FILE=etcdd.yaml\n")).unwrap();
+    check_exits(&mut a.command(&["join"]), "with ETCD_CONFIG_FILE");
+}
+
+#[test]
+fn init_fails_rather_than_ignore_a_flag() {
+    let (a, other) = (Machine::new("a"), BackupKey::generate().recipient());
+    let target = format!("--backup-target={}", a.dir.path().display());
+    a.check_rejected(&["init", "--", &target, "--backup-encrypt-to="], "encrypt-to is empty");
+    a.check_rejected(&["init", "--", "--backup-target", ""], "--backup-target is empty");
+    a.check_rejected(&["init", "--token-file="], "--token-file is empty");
+    let keys = ["--backup-encrypt-to", RECIPIENT, "--backup-encrypt-to", &other];
+    let init = [&["init", "--start=false", "--", &target, "--max-txn-ops=200"][..], &keys].concat();
+    succeed(&mut a.command(&init));
+    let saved = fs::read_to_string(a.file("etcdd.conf")).unwrap();
+    assert!(saved.contains(&format!("{RECIPIENT},{other}")), "{saved}");
+
+    check_exits(&mut a.command(&["init", "--", "--max-txn-ops=300"]), "set ETCD_MAX_TXN_OPS in");
+    check_exits(&mut a.command(&["init", "--data-dir=other"]), "--data-dir would have no effect");
+    // After an edit, a container can run either its first command or an updated one.
+    append_setting(&a, "ETCD_MAX_TXN_OPS=300");
+    succeed(&mut a.command(&init));
+    succeed(&mut a.command(&["init", "--start=false", "--", "--max-txn-ops=300"]));
+}
+
 /// The test runs in a mount namespace that has its own `/etc/etcdd`, and no systemd.
 #[test]
 fn each_command_reads_the_system_wide_config_file() {
@@ -78,9 +133,15 @@ fn each_command_reads_the_system_wide_config_file() {
         mount -t overlay -o lowerdir=/etc,upperdir=upper,workdir=work none /etc
         mount -t tmpfs none /run && rm -rf /etc/etcdd && mkdir /etc/etcdd && : > /etc/passwd
         cp "$1" /etc/etcdd/etcdd.conf && echo "ETCD_WAL_DIR=$PWD/wal" >> /etc/etcdd/etcdd.conf
+        cp /etc/etcdd/etcdd.conf intact && echo 'export ETCD_CORS=a' >> /etc/etcdd/etcdd.conf
+        "$0" init --address 127.0.0.1 --data-dir data --start=false && exit 1
+        cp intact /etc/etcdd/etcdd.conf
+        echo ETCD_AUTO_COMPACTION_RETENTION=9h >> /etc/etcdd/etcdd.conf
         "$0" init --address 127.0.0.1 --data-dir data --start=false
+        grep -q RETENTION=.9h /etc/etcdd/machine/etcdd.conf
         test -n "$(ls wal)"
-        "$0" join --start=false -- --force-new-cluster --wal-dir other
+        "$0" join --start=false -- --force-new-cluster --wal-dir other && exit 1
+        "$0" join --start=false -- --force-new-cluster
         "$0" move --port 3379 --start=false
         exec "$0" join
     "#;
@@ -90,7 +151,12 @@ fn each_command_reads_the_system_wide_config_file() {
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/etcdd.conf"))
         .env_remove("ETCDD_DIR");
     let process = Process::spawn(shell.current_dir(&dir), None);
-    for text in ["--wal-dir is ignored", "This member is the only voter", "changed the address"] {
+    for text in [
+        "remove `export`",
+        "--wal-dir would have no effect",
+        "This member is the only voter",
+        "changed the address",
+    ] {
         process.wait_for_line(text, WAIT_MAX).unwrap();
     }
 }

@@ -273,8 +273,7 @@ fn a_survivor_is_forced_with_one_command_and_wiped_machines_rejoin() {
     a.process = None;
     fs::remove_dir_all(a.file("data")).unwrap();
     a.spawn(&force).wait_for("needs this member's data");
-    a.spawn(&["init", "--", "--log-level=debug"]).wait_for("--log-level is ignored");
-    a.wait_for("use --force-new-cluster");
+    a.spawn(&["init"]).wait_for("use --force-new-cluster");
     Machine::new("c").check_rejected(&["join", &token, "--timeout=0s"], "does not run yet");
     assert_eq!(peer_http_status(&a, "/autopilot", None, "etcdd-join"), Ok(409));
     b.spawn(&force);
