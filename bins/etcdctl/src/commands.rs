@@ -13,6 +13,7 @@ pub(crate) mod credentials;
 pub(crate) mod doctor;
 pub(crate) mod downgrade;
 pub(crate) mod endpoint;
+mod grants;
 pub(crate) mod inspect;
 pub(crate) mod kv;
 pub(crate) mod lease;

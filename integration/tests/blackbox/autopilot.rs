@@ -18,6 +18,7 @@ mod revocation;
 mod rotation;
 mod settings;
 mod setup;
+mod tokens;
 mod writers;
 
 use std::fs;
@@ -58,7 +59,7 @@ fn prepare_with_autopilot(members: usize, flags: &[&str]) -> Cluster {
 }
 
 /// Starts a cluster of the voters a, b and c, and waits until each has the CA keys. Returns the
-/// machines and the join token.
+/// machines and the first join token, which is used up.
 pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
     let mut machines = ["a", "b", "c"].map(Machine::new);
     let token = machines[0].init(flags);
@@ -68,6 +69,20 @@ pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
     wait_for_roles(&machines[0].etcdctl(), "a b c", "");
     harness::until("the keys", || machines.iter().all(|it| it.file("peer-ca.key").exists()));
     (machines, token)
+}
+
+/// Creates a join token.
+fn new_token(etcdctl: &Etcdctl) -> String {
+    etcdctl.run(&["token", "create"]).trim().to_owned()
+}
+
+/// Runs these steps of a CA rotation in which nothing has leaked, each with `flags`.
+#[track_caller]
+fn rotate(etcdctl: &Etcdctl, steps: &[&str], flags: &[&str]) {
+    for step in steps {
+        let leaks: &[&str] = if *step == "start" { &["--nothing-leaked"] } else { &[] };
+        etcdctl.run(&[&["ca", step], leaks, flags].concat());
+    }
 }
 
 /// Runs a command line, split at spaces, and checks that it fails with this text.

@@ -60,6 +60,7 @@ fn an_autopilot_cluster_loses_no_writes_over_its_whole_lifecycle() {
     join(machines, &["m2"]);
     settle(machines, &INITIAL_VOTERS, "m2 is back after a lost disk");
 
+    write_shared_file(machines, "token", &machines.etcdctl("m1", "token create"));
     join(machines, &["m4"]);
     wait_for_members(machines, &INITIAL_VOTERS, &["m4"]);
     load.set_endpoints(machines.urls("https", &FINAL_VOTERS));

@@ -43,7 +43,7 @@ pub(crate) static COMMANDS: [Command; 6] = [
         |call| rotate(call, Step::Finish),
     )
     .examples(&["etcdctl ca finish"])
-    .flags(&[FORCE]),
+    .flags(&[FORCE, YES]),
     Command::new(
         "reissue",
         "",
@@ -56,13 +56,13 @@ pub(crate) static COMMANDS: [Command; 6] = [
         "start",
         "",
         "Step 1: trusts a new client CA and a new peer CA.\n\n\
-         It first shuts out what has leaked, which would get the new keys too. In a terminal, it\n\
-         asks for that unless a flag names it.",
+         It first shuts out what has leaked, which would get the new keys too. Unless a flag names\n\
+         that, it asks in a terminal, and fails in a script.",
         |call| rotate(call, Step::Start),
     )
     .examples(&[
         "etcdctl ca start --lost-machine m3",
-        "etcdctl ca start --authority-cert chain.crt --authority-key new.key",
+        "etcdctl ca start --nothing-leaked --authority-cert chain.crt --authority-key new.key",
     ])
     .flags(&[
         Flag::new(
@@ -100,6 +100,9 @@ pub(crate) static COMMANDS: [Command; 6] = [
 
 const FORCE: Flag =
     Flag::new("force", FlagType::Bool, "continue even if members or clients lose access");
+
+const YES: Flag =
+    Flag::new("yes", FlagType::Bool, "do not ask about clients that have not tried the new CA");
 
 const AFTER_START: &str = "The members trust the old and the new CAs. Next:
   1. For each client, run `etcdctl cert issue USER --renew --dir DIR`. This also updates ca.crt.
@@ -203,10 +206,12 @@ fn collect_leaks(
         ([], false) if status.phase == "idle" && prompt::is_interactive() => {
             prompt_for_leaks(status, request)?;
         }
-        ([], false) if status.phase == "idle" => eprintln!(
-            "Warning: a lost machine or a leaked backup key can get the new keys too; name them \
-             with --lost-machine and --leaked-backup-key, or pass --nothing-leaked"
-        ),
+        ([], false) if status.phase == "idle" => {
+            return Err(CliFailure::bad_arguments(
+                "a lost machine or a leaked backup key would get the new keys too; name them with \
+                 --lost-machine and --leaked-backup-key, or pass --nothing-leaked",
+            ));
+        }
         _ => {}
     }
     for list in [&request.leaked_recipients, &request.new_recipients] {
@@ -241,9 +246,8 @@ fn prompt_for_leaks(
     Ok(())
 }
 
-/// Warns about clients that have not connected since `ca reissue`, and asks for confirmation in a
-/// terminal. `ca finish` cannot be undone, and a client that does not trust the new CA is locked
-/// out when it reconnects.
+/// Asks for confirmation if some clients have not connected since `ca reissue`. `ca finish` cannot
+/// be undone, and a client that does not trust the new CA is locked out when it reconnects.
 fn confirm_unverified_clients(
     call: &CommandCall,
     status: &CaStatusResponse,
@@ -258,9 +262,10 @@ fn confirm_unverified_clients(
          new CA; restart them: {users:?}"
     );
     let is_accepted = call.flags.bool(FORCE.name)
-        || !prompt::is_interactive()
-        || prompt::confirm("Drop the old CAs anyway?")?;
-    is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, "nothing was changed"))
+        || call.flags.bool(YES.name)
+        || prompt::is_interactive() && prompt::confirm("Drop the old CAs anyway?")?;
+    let message = "nothing was changed; if these clients trust the new CA, pass --yes";
+    is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, message))
 }
 
 fn print_status(call: &CommandCall, status: &CaStatusResponse) -> Result<(), CliFailure> {
@@ -286,8 +291,8 @@ fn print_with_next_step(
     let text = match &*status.phase {
         _ if status.dependents.is_empty() => next_step.to_owned(),
         "idle" => format!(
-            "After a missed rotation, a member needs `etcdd join` with a new token. Until then, \
-             stop it, or the old keys can read its data:\n{table}{next_step}"
+            "After a missed rotation, a member needs `etcdd join` with a new token. If it \
+             reaches no other member, stop it, or the old keys can read its data:\n{table}{next_step}"
         ),
         _ => format!("These depend on the old CAs:\n{table}{next_step}"),
     };

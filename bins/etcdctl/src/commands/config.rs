@@ -38,12 +38,15 @@ pub(crate) static COMMANDS: [Command; 3] = [
 const YES: Flag = Flag::new(
     "yes",
     FlagType::Bool,
-    "do not ask; a script needs this to delete backups or to end their encryption",
+    "do not ask; a script needs this to drop SANs, or to stop, delete or expose backups",
 );
 
 fn get(call: &CommandCall) -> Result<(), CliFailure> {
     let response = call_rpc(call, async |client| client.config_get(Default::default()).await)?;
-    print_settings(call, &response, &text_arguments(call)?)
+    print_settings(call, &response, &text_arguments(call)?)?;
+    let is_complete = response.members.iter().all(|member| member.error.is_empty());
+    let message = "the values of some members are unknown; see `etcdctl autopilot status`";
+    is_complete.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, message))
 }
 
 fn set(call: &CommandCall) -> Result<(), CliFailure> {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use client::{Access, Client, Code, Consistency, Error, Reason};
+use client::{Client, Code, Consistency, Error};
 use jiff::Timestamp;
 use pki::bundle;
 use proto::autopilotpb::{self as pb, RevokeRequest};
@@ -17,6 +17,7 @@ use serde_json::json;
 use tls::ParsedCertificate;
 
 use super::autopilot::{call_rpc, fetch_cluster, format_time, print_output, tabulate};
+use super::grants::{check_granted, check_grants, grant_roles};
 use super::revocation;
 use crate::call::CommandCall;
 use crate::commands::{exact_name, text};
@@ -116,12 +117,12 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     let [user] = call.exact_arguments("cert issue expects one argument <user>")?;
     let (user, flags) = (exact_name(user)?, &call.flags);
     let paths = file_paths(call, user);
+    if flags.string("dir").is_empty() {
+        return Err(CliFailure::bad_arguments("--dir is empty"));
+    }
     let (request, key) = build_request(call, user, &paths)?;
+    check_grants(call, &request)?;
     let issued = call_rpc(call, async |client| {
-        // Check that the roles exist before issuing anything.
-        for role in flags.strings("role").iter().filter(|role| *role != "root") {
-            client.role(role).await?;
-        }
         // An older release would silently ignore these two fields. It also lacks `ca_status`, so
         // that RPC serves as a version check.
         if request.is_renewal || request.is_anonymous {
@@ -143,11 +144,6 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     if record.is_unconfirmed {
         let request = message!(pb::CertIssueRequest { confirms: record.serial.clone() });
         call_rpc(call, async |client| client.cert_issue(request).await)?;
-    }
-    // Renewals typically run from a timer, and must not restore permissions that an operator
-    // revoked.
-    if request.is_renewal && (flags.is_set("prefix") || flags.is_set("role")) {
-        eprintln!("Warning: --renew ignores --prefix and --role; see `etcdctl user grant-role`");
     }
     if !request.is_renewal
         && !request.is_anonymous
@@ -174,7 +170,9 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         "serial": serial, "expires": expires, "cacert": ca_file, "cert": certificate, "key": key,
         "changed": has_changed,
     });
-    print_output(call, &simple, &json)
+    print_output(call, &simple, &json)?;
+    // This check comes last, so that a timer with outdated flags still renews the certificate.
+    if request.is_renewal { check_granted(call, user) } else { Ok(()) }
 }
 
 /// Builds the request, and returns it with the private key. A renewal reuses the existing key, so
@@ -185,22 +183,12 @@ fn build_request(
     [_, key, certificate]: &[PathBuf; 3],
 ) -> Result<(pb::CertIssueRequest, pki::PrivateKey), CliFailure> {
     let flags = &call.flags;
-    if flags.strings("prefix").iter().any(String::is_empty) {
-        return Err(CliFailure::bad_arguments(
-            "an empty --prefix would allow all keys; use --role root",
-        ));
-    }
     let mut request = message!(pb::CertIssueRequest {
         user: user.to_owned(),
         life_seconds: lifetime_seconds(call),
         is_anonymous: flags.bool("no-common-name"),
         is_renewal: flags.bool("renew")
     });
-    if request.is_anonymous && ["kubeadm", "prefix", "role"].iter().any(|item| flags.is_set(item)) {
-        return Err(CliFailure::bad_arguments(
-            "a certificate with --no-common-name has no permissions",
-        ));
-    }
     // Send the existing certificate, if any, so that the cluster knows which one is replaced.
     let chain = ParsedCertificate::from_file(certificate);
     request.former_pem = bundle::encode(chain.iter().flatten());
@@ -217,6 +205,11 @@ fn build_request(
         let old_cert = old_cert.map_err(|reason| {
             CliFailure::bad_arguments(format!("there is nothing to renew: {reason}; check --dir"))
         })?;
+        if request.is_anonymous && !owner.is_empty() {
+            return Err(CliFailure::bad_arguments(
+                "--renew keeps the common name; omit --renew or --no-common-name",
+            ));
+        }
         request.is_anonymous = old_cert.names().common_name.is_empty();
         if !flags.is_set(LIFETIME.name) {
             request.life_seconds = seconds(pki::lifetime_of(&old_cert));
@@ -315,72 +308,6 @@ pub(super) async fn retry_at_voter<T>(
         }
         outcome => outcome,
     }
-}
-
-/// Creates the user if necessary, and grants the roles and prefixes from the flags. Returns all of
-/// the user's roles.
-async fn grant_roles(
-    call: &CommandCall,
-    client: &Client,
-    user: &str,
-) -> Result<Vec<String>, Error> {
-    match client.user_add(user, None).await {
-        Err(error) if error.reason() != Reason::UserAlreadyExists => return Err(error),
-        _ => {}
-    }
-    let mut roles = call.flags.strings("role").to_vec();
-    roles.extend(call.flags.bool("kubeadm").then(|| "root".to_owned()));
-    let prefixes = call.flags.strings("prefix");
-    if prefixes.len() > 1 {
-        // The flag is split at commas. Show the result, because a single prefix that contains a
-        // comma would grant more than the user intended.
-        eprintln!("Granting each of these prefixes: {prefixes:?}");
-    }
-    for prefix in prefixes {
-        roles.push(ensure_prefix_role(client, user, prefix).await?);
-    }
-    for role in roles {
-        client.user_grant_role(user, &role).await?;
-    }
-    Ok(client.user(user).await?.roles)
-}
-
-/// Finds or creates a role for this user that grants read and write access to exactly `prefix`, and
-/// returns its name. An existing role is never modified, because an operator may have edited it or
-/// granted it to others.
-///
-/// The names tried are `prefix:<prefix>`, `prefix:<prefix>:<user>`, `prefix:<prefix>:<user>:2`, and
-/// so on.
-async fn ensure_prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String, Error> {
-    let (user_roles, range_end) =
-        (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
-    let mut role = format!("prefix:{prefix}");
-    for attempt in 1_u64.. {
-        match client.role_add(&role).await {
-            Ok(_) => {
-                let keys = client::Keys::prefix(prefix.to_owned());
-                client.role_grant_permission(&role, Access::Readwrite, keys).await?;
-                break;
-            }
-            Err(error) if error.reason() != Reason::RoleAlreadyExists => return Err(error),
-            // The plain name `prefix:<prefix>` belongs to the first user who was granted the
-            // prefix.
-            Err(_) if attempt == 1 && !user_roles.contains(&role) => {}
-            Err(_) => match &client.role(&role).await?.perm[..] {
-                [permission]
-                    if permission.perm_type() == Access::Readwrite
-                        && permission.key == prefix
-                        && permission.range_end == range_end =>
-                {
-                    break;
-                }
-                _ => {}
-            },
-        }
-        let suffix = if attempt == 1 { String::new() } else { format!(":{attempt}") };
-        role = format!("prefix:{prefix}:{user}{suffix}");
-    }
-    Ok(role)
 }
 
 fn list_certificates(call: &CommandCall) -> Result<(), CliFailure> {

@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use client::{Client, Code, Error};
-use proto::autopilotpb::{Certificate, Machine, MemberStatus, Registry, RevokeRequest};
+use proto::autopilotpb::{Certificate, Machine, MemberStatus, Registry, RevokeRequest, Token};
 use proto::message;
 use serde_json::json;
 
@@ -52,16 +52,12 @@ pub(super) fn revoke_certificate(call: &CommandCall) -> Result<(), CliFailure> {
     })?;
     // An older release cannot list the revoked certificates, so fall back to the plain RPC.
     let Some(report) = report else {
-        let count = call_rpc(call, async |client| client.cert_revoke(request).await)?.count;
-        eprintln!(
-            "Warning: \
-             an older release counts even an unknown serial number as revoked; check `cert list`"
-        );
-        return print_output(
-            call,
-            &format!("Revoked certificates: {count}"),
-            &json!({ "revoked": count }),
-        );
+        call_rpc(call, async |client| client.cert_revoke(request).await)?;
+        return Err(CliFailure::new(
+            ExitKind::Error,
+            "the endpoint runs an older release, which does not confirm what it has revoked; check \
+             `etcdctl cert list`",
+        ));
     };
     report.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let (certificates, count) = (&report.certificates, report.certificates.len());
@@ -116,25 +112,35 @@ impl PriorAccess {
         Ok(Some(Self { registry, members: status.members, command_level }))
     }
 
-    /// Returns the report to print after `user` has been deleted.
-    pub(super) fn user_report(&self, user: &str) -> String {
+    /// Returns the report to print after `user` has been deleted. Fails if some of its certificates
+    /// would be valid for a new user with that name.
+    pub(super) fn user_report(&self, user: &str) -> Result<String, CliFailure> {
+        let incomplete = |reason: &str| {
+            let problem = "the user is deleted, but a new user with this name would inherit";
+            Err(CliFailure::new(ExitKind::Error, format!("{problem} {reason}")))
+        };
         if self.command_level < USER_REVOCATION_LEVEL {
-            return "Warning: \
-                    until `etcdctl upgrade finish`, this revokes no certificate, and they stay \
-                    valid for a new user with this name; run `etcdctl cert revoke` for the user"
-                .to_owned();
+            return incomplete(
+                "its certificates; run `etcdctl upgrade finish`, and then `etcdctl cert revoke` \
+                 for the user",
+            );
+        }
+        if !self.registry.can_revoke_user(user) {
+            return incomplete(
+                "the certificates that `etcdctl cert list` lacks, because the list of revoked \
+                 names is full; rotate the CAs with `etcdctl ca start`, which shortens the list",
+            );
         }
         let certificates = self.registry.certificates.iter().filter(|cert| cert.user == user);
         let (anonymous, named): (Vec<_>, Vec<_>) =
             certificates.cloned().partition(|cert| cert.is_anonymous);
-        let mut text = format_revoked(&named)
-            + "\nEarlier certificates that are not listed are revoked too.\nAs with etcd, a watch \
-               that was opened with the user's password continues until its connection ends.";
+        let mut text =
+            format_revoked(&named) + "\nEarlier certificates that are not listed are revoked too.";
         for cert in anonymous.iter().filter(|cert| !cert.is_revoked) {
             let note = "has no common name, and stays valid until `etcdctl cert revoke`";
             text += &format!("\nWarning: certificate {} {note}", cert.serial);
         }
-        text + &self.unreachable_warnings(0)
+        Ok(text + &self.unreachable_warnings(0))
     }
 
     /// Returns the report to print after member `id` has been removed. `responder` is the member
@@ -160,22 +166,20 @@ impl PriorAccess {
         };
         let (name, prefix) = (&machine.name, pki::serial_prefix(&machine.hash));
         let credentials = format!(
-            "the credential of the machine {name:?}, and its peer.pem and root.pem, whose serial \
-             numbers begin with {prefix}"
+            "the credential of the machine {name:?}, all join tokens, and its peer.pem and \
+             root.pem, whose serial numbers begin with {prefix}"
         );
-        let mut text = match responder != id && wait_for_revocation(call, machine)? {
+        let mut text = match responder != id
+            && wait_for_revocation(call, machine, &self.registry.tokens)?
+        {
             true => format!("Revoked {credentials}."),
             false => format!(
                 "Warning: the cluster has not confirmed that it revokes {credentials}; check that \
-                 `etcdctl autopilot status` on another machine does not list it"
+                 `etcdctl autopilot status` and `token list` on another machine list neither"
             ),
         };
-        let now = jiff::Timestamp::now().as_second();
-        if self.registry.tokens.iter().any(|token| token.expires > now) {
-            text += "\nWith a token from `etcdctl token list`, it can join again.";
-        }
-        text += "\nIf that machine was ever a voter, it had the CA keys, which grant root \
-                 access. To end that access, rotate the CAs with `etcdctl ca start`.";
+        text += "\nIf that machine was ever a voter, it had the CA keys, which grant root access. \
+                 Unless you erase its disk yourself, rotate the CAs with `etcdctl ca start`.";
         if serde_json::from_str::<pki::CaState>(&self.registry.ca_state)
             .is_ok_and(|entry| entry.next.is_some())
         {
@@ -194,15 +198,21 @@ impl PriorAccess {
     }
 }
 
-/// Polls until `machine` is revoked. Returns `false` on a timeout, or if a request fails, for
-/// example because the caller has lost its own access.
-fn wait_for_revocation(call: &CommandCall, machine: &Machine) -> Result<bool, CliFailure> {
+/// Polls until `machine` and `tokens` are revoked. Returns `false` on a timeout, or if a request
+/// fails, for example because the caller has lost its own access.
+fn wait_for_revocation(
+    call: &CommandCall,
+    machine: &Machine,
+    tokens: &[Token],
+) -> Result<bool, CliFailure> {
     let (client, deadline) = (call.client()?, Instant::now() + REVOCATION_WAIT);
     while let Ok(status) = call.block_on(client.autopilot_status(Default::default()))?
         && Instant::now() < deadline
     {
-        let machines = status.registry.unwrap_or_default().machines;
-        if machines.iter().all(|entry| entry.hash != machine.hash || entry.is_revoked) {
+        let registry = status.registry.unwrap_or_default();
+        if registry.machines.iter().all(|entry| entry.hash != machine.hash || entry.is_revoked)
+            && registry.tokens.iter().all(|token| tokens.iter().all(|old| old.hash != token.hash))
+        {
             return Ok(true);
         }
         sleep(POLL_INTERVAL);

@@ -40,7 +40,7 @@ pub(crate) fn delete(call: &CommandCall) -> Result<(), CliFailure> {
         call.show(Printable::Changed(response.header, format!("User {name} deleted").as_bytes()))
     };
     // Also report the client certificates that the deletion revokes.
-    with_report(call, delete, |before, ()| Ok(before.user_report(&name)))
+    with_report(call, delete, |before, ()| before.user_report(&name))
 }
 
 pub(crate) fn get(call: &CommandCall) -> Result<(), CliFailure> {

@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::autopilotpb::{CaRotateRequest, Certificate, Registry, Token};
+use crate::autopilotpb::{CaRotateRequest, Certificate, Machine, Registry, Token};
 
 /// The maximum number of revoked user names, so that short-lived users cannot fill the registry.
 const REVOKED_USERS_MAX: usize = 500;
@@ -46,26 +46,32 @@ impl Registry {
         valid.filter(move |certificate| !replaced_serials.contains(&certificate.serial))
     }
 
-    /// Revokes all certificates that were issued to `user` up to `now_s`.
-    ///
-    /// If the list of revocations is full, this evicts the oldest entry and returns its name. Names
-    /// for which `is_user` is false are evicted first, because a certificate for a user that does
-    /// not exist grants no access anyway.
-    #[doc(hidden)]
-    pub fn revoke_user(
-        &mut self,
-        user: &str,
-        now_s: i64,
-        is_user: impl Fn(&str) -> bool,
-    ) -> Option<String> {
-        let users = &mut self.revoked_users;
-        users.entry(user.into()).and_modify(|time| *time = now_s.max(*time)).or_insert(now_s);
-        if users.len() <= REVOKED_USERS_MAX {
-            return None;
+    /// Returns whether `revoked_users` lists `user`, or has room for it. No entry makes way for
+    /// another, because the certificates of the forgotten name would be valid again.
+    #[must_use]
+    pub fn can_revoke_user(&self, user: &str) -> bool {
+        self.revoked_users.len() < REVOKED_USERS_MAX || self.revoked_users.contains_key(user)
+    }
+
+    /// Revokes all certificates that were issued to `user` up to `now_s`. Returns `false` if [the
+    /// list is full](Self::can_revoke_user).
+    #[must_use]
+    pub fn revoke_user(&mut self, user: &str, now_s: i64) -> bool {
+        let has_room = self.can_revoke_user(user);
+        if has_room {
+            let time = self.revoked_users.entry(user.into()).or_insert(now_s);
+            *time = now_s.max(*time);
         }
-        let others = users.iter().filter(|(name, _)| *name != user);
-        let evicted = others.min_by_key(|(name, time)| (is_user(name), **time))?.0.clone();
-        users.remove_entry(&evicted).map(|(name, _)| name)
+        has_room
+    }
+
+    /// Revokes the machines that match, and then all join tokens, because such a machine may have
+    /// one.
+    pub fn revoke_machines(&mut self, matches: impl Fn(&Machine) -> bool) {
+        for machine in self.machines.iter_mut().filter(|it| !it.is_revoked && matches(it)) {
+            machine.is_revoked = true;
+            self.tokens.clear();
+        }
     }
 
     /// Returns the registry to store in a snapshot, which is the one that a cluster restored from
@@ -123,13 +129,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revoking_unknown_names_does_not_evict_the_revocation_of_a_real_user() {
-        let (mut registry, is_user) = (Registry::default(), |name: &str| name == "al");
-        assert_eq!(registry.revoke_user("al", 0, is_user), None);
-        let revoke =
-            |index: i64| registry.revoke_user(&alloc::format!("typo{index}"), index, is_user);
-        assert_eq!(Vec::from_iter((1..=501).filter_map(revoke)), ["typo1", "typo2"]);
-        assert_eq!(registry.revoke_user("bo", 0, |name| name != "bo").as_deref(), Some("al"));
+    fn a_full_list_of_revoked_names_forgets_none() {
+        let mut registry = Registry::default();
+        assert!((0..500).all(|index| registry.revoke_user(&alloc::format!("user{index}"), 1)));
+        let full = registry.clone();
+        assert!(!registry.revoke_user("another", 2) && registry == full);
+        assert!(registry.revoke_user("user0", 2) && registry.revoked_users["user0"] == 2);
     }
 
     #[test]

@@ -24,7 +24,9 @@ use crate::peer_http::to_json;
 use crate::pilot::{
     BackupSecrets, Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after,
 };
-use crate::{consequences, drain, events, member_reports, revocation, rotation, settings, users};
+use crate::{
+    consequences, drain, events, member_reports, revocation, rotation, settings, tokens, users,
+};
 
 #[async_trait]
 impl Autopilot for Pilot {
@@ -124,6 +126,7 @@ impl Autopilot for Pilot {
         let stored = message!(pb::Token { hash: pki::hash(&secret), expires: expires });
         let created = self.update_registry(|registry, members| {
             let ca_fingerprint = self.ca_state()?.fingerprint().map_err(Status::internal)?;
+            tokens::apply_removals(registry, members);
             registry.tokens.push(stored.clone());
             check_registry_size(registry)?;
             let voters = members.current.values().filter(|member| !member.is_learner);

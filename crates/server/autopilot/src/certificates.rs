@@ -20,9 +20,9 @@ use tracing::{info, warn};
 
 use crate::enrolment::{self, EnrolmentError, EnrolmentOptions, cluster_cache};
 use crate::lineage::{self, Lineage};
-use crate::listener_rules::record_own_key;
+use crate::listener_rules::{record_own_key, update_lockout};
 use crate::pilot::{Pilot, profile, recorded_ca_state};
-use crate::{machines, settings};
+use crate::{machines, settings, tokens};
 
 /// The error message for a machine that cannot get the CA keys from any running machine.
 pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
@@ -56,6 +56,9 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
         if with_leader.is_some() || must_poll {
             next_poll = Instant::now() + REVOCATION_POLL_INTERVAL;
         }
+        if let Some(pilot) = pilot.filter(|_| with_leader.is_some() || must_poll) {
+            update_lockout(pilot, &directory).await;
+        }
         let has_wrong_keys = with_leader.is_some_and(|pilot| match pilot.is_voter() {
             true => pilot.complete_keyring().is_err(),
             false => directory.can_sign(),
@@ -65,17 +68,7 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             // block the other steps.
             let persist_result =
                 with_leader.map_or(Ok(()), |pilot| persist_cluster_info(pilot, &directory));
-            let registry = pilot.map(|pilot| pilot.registry_and_members().0).unwrap_or_default();
-            let listed = registry.certificates.iter().filter(|it| it.is_revoked);
-            let mut revoked = Vec::from_iter(listed.map(|it| it.serial.clone()));
-            if must_poll {
-                // Without a leader, the local registry may lack a revocation, so query the peers.
-                // They reject a revoked certificate, even if they need this member's vote for a
-                // quorum.
-                let peers = directory.peers().unwrap_or_default();
-                let infos = lineage::fetch_cluster_info(&directory, &peers).await;
-                revoked.extend(infos.into_iter().flat_map(|(_, it)| it.revoked_serials));
-            }
+            let revoked = revoked_serials(pilot, must_poll.then_some(&directory)).await;
             let renew_result = match has_revoked_certificate(&directory, &revoked) {
                 // The logged reason means that one of the certificates is revoked.
                 true => renew(&directory, config, "one is revoked").await,
@@ -84,6 +77,7 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             if let Some(pilot) = with_leader {
                 machines::link_to_member(pilot, &directory.credential()?).await?;
                 record_ca_state(pilot).await?;
+                tokens::maintain_first(pilot, &directory).await?;
             }
             if must_poll || has_wrong_keys {
                 request_from_voters(&directory, config).await.map_err(|error| match error {
@@ -189,6 +183,21 @@ async fn renew(
     }
     info!("reason" = reason, "renewed this machine's certificates");
     Ok(())
+}
+
+/// Returns the revoked serial numbers in the local registry, and those that the peers in
+/// `directory` report. Without a leader, the registry may lack a revocation. The peers reject a
+/// revoked certificate, even if they need this member's vote for a quorum.
+async fn revoked_serials(pilot: Option<&Pilot>, directory: Option<&MachineDir>) -> Vec<String> {
+    let registry = pilot.map(|pilot| pilot.registry_and_members().0).unwrap_or_default();
+    let listed = registry.certificates.iter().filter(|it| it.is_revoked);
+    let mut revoked = Vec::from_iter(listed.map(|it| it.serial.clone()));
+    if let Some(directory) = directory {
+        let peers = directory.peers().unwrap_or_default();
+        let infos = lineage::fetch_cluster_info(directory, &peers).await;
+        revoked.extend(infos.into_iter().flat_map(|(_, it)| it.revoked_serials));
+    }
+    revoked
 }
 
 /// Returns whether an operator has revoked one of this machine's certificates by serial number.

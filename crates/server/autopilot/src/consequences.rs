@@ -81,13 +81,13 @@ impl SettingsChange<'_> {
         let minor = [
             self.shorter_history(),
             self.lower_quota(),
-            self.dropped_sans(),
             self.shorter_retention(),
             self.longer_interval(),
             self.dropped_recipients(),
         ];
+        let severe = [self.dropped_sans(), self.stopped_backups(), self.disabled_encryption()];
         let minor = minor.into_iter().flatten().map(|text| (text, false));
-        minor.chain(self.disabled_encryption().map(|text| (text, true))).collect()
+        minor.chain(severe.into_iter().flatten().map(|text| (text, true))).collect()
     }
 
     /// Returns the value of the setting `name` before and after the change.
@@ -148,13 +148,15 @@ impl SettingsChange<'_> {
         ))
     }
 
+    fn stopped_backups(&self) -> Option<String> {
+        let [before, after] = self.values(TARGET);
+        (!before.is_empty() && after.is_empty()).then(|| "scheduled backups stop".to_owned())
+    }
+
     fn shorter_retention(&self) -> Option<String> {
-        match (self.values(TARGET), self.values(KEEP_FOR)) {
-            (["", _], _) => None,
-            ([_, ""], _) => Some("scheduled backups stop".to_owned()),
-            (_, [before, after]) => (self.is_shorter(KEEP_FOR))
-                .then(|| format!("backups are kept for {after} instead of {before}")),
-        }
+        let [before, after] = self.values(KEEP_FOR);
+        self.is_shorter(KEEP_FOR)
+            .then(|| format!("backups are kept for {after} instead of {before}"))
     }
 
     fn longer_interval(&self) -> Option<String> {
@@ -245,7 +247,8 @@ mod tests {
         ] {
             let [before, after] = [before, after].map(settings);
             let consequences = SettingsChange { before: &before, after: &after }.consequences();
-            let is_severe = expected.contains("encrypted");
+            let is_severe =
+                ["encrypted", "drops", "backups stop"].iter().any(|it| expected.contains(it));
             assert!(
                 matches!(&consequences[..], [it] if it.0.contains(expected) && it.1 == is_severe),
                 "{consequences:?}"

@@ -29,6 +29,7 @@ use proto::autopilotpb::Registry;
 use recovery::Timeline;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use state::Members;
 use tls::ConnectErrorKind;
 use tonic::{Code, Status};
 use tracing::{info, warn};
@@ -40,7 +41,7 @@ use crate::peer_http::{
     CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json_response, read_request, to_json,
 };
 use crate::pilot::Pilot;
-use crate::{machines, reachability, settings};
+use crate::{machines, reachability, settings, tokens};
 
 const ADDRESS_PATH: &str = "/address";
 const CERTIFICATES_PATH: &str = "/certificates";
@@ -324,11 +325,12 @@ impl MachineIdentity {
         pilot: &Pilot,
         token_secret: Option<&str>,
         registry: &Registry,
+        members: &Members,
     ) -> Result<(), Status> {
         if self.has_followed_rotation(pilot)? {
             return Ok(());
         }
-        machines::check_token(token_secret, registry).map_err(|_| {
+        tokens::check(token_secret, registry, members).map_err(|_| {
             Status::unauthenticated(
                 "this machine has missed a CA rotation, or has lost its certificates; run `etcdd \
                  join` on it with a new token from `etcdctl token create`",
@@ -386,7 +388,14 @@ async fn cluster_info(pilot: &Pilot) -> Result<PublicClusterInfo, Status> {
     // The pair consists of the client CA and the peer CA.
     let (peer_ca, fingerprints) = (ca_state.machine_signers()[1].clone(), ca_state.fingerprints());
     let (lineage, revoked_serials) = (Lineage::of(pilot), machines::revoked_serials(pilot));
-    Ok(PublicClusterInfo { authority: peer_ca, fingerprints, has_quorum, lineage, revoked_serials })
+    Ok(PublicClusterInfo {
+        authority: peer_ca,
+        fingerprints,
+        retired_fingerprints: ca_state.retired_fingerprints(),
+        has_quorum,
+        lineage,
+        revoked_serials,
+    })
 }
 
 async fn move_machine(pilot: &Pilot, body: Body) -> Result<(), Status> {
@@ -405,7 +414,8 @@ async fn relocate(
 ) -> Result<(), Status> {
     let credential = &applicant.credential;
     let is_running = machines::check_move(pilot, credential).await?;
-    applicant.check_rotation(pilot, token_secret, &pilot.registry_and_members().0)?;
+    let (registry, members) = pilot.registry_and_members();
+    applicant.check_rotation(pilot, token_secret, &registry, &members)?;
     pilot
         .keyring()?
         .check_can_issue(credential, &profile(pilot, BTreeSet::new()))
@@ -441,12 +451,13 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
     }
     let signed = pilot.update_registry(|registry, members| {
         machines::check_enrolment(pilot, credential, token_secret, registry, members)?;
-        applicant.check_rotation(pilot, token_secret, registry)?;
+        applicant.check_rotation(pilot, token_secret, registry, members)?;
         let issued = pilot
             .complete_keyring()?
             .issue(credential, &keys, &profile)
             .map_err(Status::invalid_argument)?;
         machines::register(registry, credential);
+        tokens::end_first(&pilot.machine_dir()?, registry, members);
         let hash = pki::hash(&credential.secret);
         let member_id =
             registry.machines.iter().find(|entry| entry.hash == hash).map(|entry| entry.member);

@@ -95,20 +95,9 @@ impl ReportedLeaks {
         }
         if !self.recipients.is_empty() {
             notes.push(
-                match pilot.supports_rotation_lockout() {
-                    true => {
-                        "Backups do not encrypt the CAs to a leaked key. Switch your own backup \
-                         jobs to a new key and to an etcdctl newer than 0.1.4, or they save \
-                         without the CAs."
-                    }
-                    false => {
-                        "Warning: \
-                         a manual backup can still encrypt the new CAs to the leaked key, so \
-                         switch your own backup jobs to a new key now. The cluster records a \
-                         leaked key only if you report it after `etcdctl upgrade finish`."
-                    }
-                }
-                .to_owned(),
+                "Backups do not encrypt the CAs to a leaked key. Switch your own backup jobs to a \
+                 new key and to an etcdctl newer than 0.1.4, or they save without the CAs."
+                    .to_owned(),
             );
         }
         Ok(notes)

@@ -14,6 +14,7 @@
 //! | [`presence`] | discovers which machines have data, and adds empty ones as learners |
 //! | [`enrolment`] | issues certificates to machines that have a token or a credential |
 //! | [`certificates`], [`listener_rules`] | renew a machine's certificates, and apply revocations |
+//! | `tokens` | decides which join tokens are valid |
 //! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
 //! | [`reachability`] | lets peers probe a machine's new address before it moves |
 //! | `rotation`, `leaks` | rotate the CAs, after locking out lost machines and leaked keys |
@@ -74,6 +75,7 @@ pub mod reachability;
 mod revocation;
 mod rotation;
 pub mod settings;
+mod tokens;
 mod users;
 
 pub use drain::undo_own_drain;

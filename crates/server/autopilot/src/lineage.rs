@@ -43,6 +43,9 @@ pub struct PublicClusterInfo {
     /// The fingerprints of all current and former peer CAs of the cluster.
     #[serde(default)]
     pub fingerprints: Vec<String>,
+    /// Those of the fingerprints whose CAs a rotation has retired.
+    #[serde(default)]
+    pub(crate) retired_fingerprints: Vec<String>,
     /// Whether the member can reach a quorum.
     pub has_quorum: bool,
     pub(crate) lineage: Lineage,

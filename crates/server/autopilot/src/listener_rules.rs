@@ -5,11 +5,15 @@
 //! After `etcdctl upgrade finish`, the rules for peers also apply to outbound connections, because
 //! a connection in either direction lets a peer receive data and vote.
 
+use std::slice;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use pki::{MachineDir, bundle};
 use tls::RevocationRules;
+use tracing::{error, info};
 
+use crate::enrolment::find_cluster;
 use crate::pilot::{Pilot, recorded_ca_state};
 
 /// The maximum number of its own peer public keys that a member records. With the default
@@ -51,13 +55,18 @@ pub fn apply_revocations(pilot: &Pilot) {
         pki::USER_SERIAL_SUFFIX.clone_into(&mut rules.backdated_suffix);
         rules.spared_keys = ca_state.spared_keys;
     }
-    pilot.listeners.peers.set_rules(rules.clone());
     // Apply the rules to outbound connections only once all members are upgraded. A member on
     // release 0.1.4 does not replace its revoked certificate, and the quorum may depend on that
     // member.
     if pilot.supports_rotation_lockout() {
         pilot.listeners.outbound.set_rules(rules.clone());
     }
+    let is_locked_out = pilot.runtime.is_locked_out.load(Ordering::Acquire);
+    if is_locked_out {
+        // Every serial number has the empty prefix.
+        rules.serial_prefixes.push(String::new());
+    }
+    pilot.listeners.peers.set_rules(rules.clone());
     // Revoking a user revokes all earlier certificates with that common name. Certificates that the
     // registry lists, and those of machines, are exempt, because they are revoked individually.
     for (user, time) in &registry.revoked_users {
@@ -73,8 +82,39 @@ pub fn apply_revocations(pilot: &Pilot) {
     // Admit clients without a certificate only while authentication is enabled. Otherwise the
     // certificate is the only protection. `peek` reads a field of the applied state.
     let has_auth = pilot.handle.peek(|ca_state| ca_state.auth.is_enabled());
-    rules.admits_anonymous = pilot.config.cluster.client_cert_optional.then_some(has_auth);
+    rules.admits_anonymous =
+        pilot.config.cluster.client_cert_optional.then_some(has_auth && !is_locked_out);
     pilot.listeners.clients.set_rules(rules);
+}
+
+/// Stops serving while the cluster has retired the CA of this member's certificates. Such a member
+/// learns of no rotation or revocation, so the holder of an old key could read all its data.
+///
+/// The peers' certificates are from a CA that this machine does not know, so their word cannot be
+/// verified. The lockout therefore applies only without a leader, changes no file, and ends as soon
+/// as the responding peers no longer give a reason for it.
+pub(crate) async fn update_lockout(pilot: &Pilot, directory: &MachineDir) {
+    let mut is_locked_out = false;
+    if !pilot.has_leader() {
+        // `certificates::maintain` logs these errors.
+        let own_ca = directory.ca_state().and_then(|state| state.fingerprint());
+        let (Ok(own_ca), Ok(mut peers)) = (own_ca, directory.peers()) else { return };
+        peers.retain(|url| pilot.config.advertise_peer_urls.iter().all(|own| own != url));
+        let Ok((_, info)) = find_cluster(&peers, slice::from_ref(&own_ca)).await else { return };
+        is_locked_out = info.retired_fingerprints.contains(&own_ca);
+    }
+    if pilot.runtime.is_locked_out.swap(is_locked_out, Ordering::AcqRel) == is_locked_out {
+        return;
+    }
+    apply_revocations(pilot);
+    if is_locked_out {
+        error!(
+            "remedy" = "run `etcdd join` on this machine with a token from `etcdctl token create`",
+            "rejecting all connections, because a CA rotation has locked this member out"
+        );
+    } else {
+        info!("accepting connections again");
+    }
 }
 
 /// Records the public key of this member's peer certificate. When a CA rotation retires the old CA,

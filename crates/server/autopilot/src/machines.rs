@@ -7,8 +7,6 @@
 //! The list of machines is in the registry, the autopilot's replicated state, which [`Pilot`] gives
 //! access to.
 
-use std::time::Duration;
-
 use pki::{CaState, MachineCredential, MachineDir};
 use proto::autopilotpb::{Machine, Registry};
 use state::{MemberChange, Members};
@@ -18,7 +16,8 @@ use units::NodeId;
 use upkeep::peer_rpc::PeerRequest;
 
 use crate::peer_http::to_json;
-use crate::pilot::{Pilot, unix_time_after};
+use crate::pilot::Pilot;
+use crate::tokens;
 
 /// Records a machine at its peer URL, and revokes any other machine at that URL. A known machine's
 /// URL is updated, because a restored registry can have an outdated one.
@@ -85,7 +84,7 @@ pub(crate) fn check_enrolment(
             let reason = format!("the credential is for another address, {}", known.peer_url);
             return Err(Status::invalid_argument(format!("{reason}; run `etcdd move --address`")));
         }
-        None => check_token(token_secret, registry)?,
+        None => tokens::check(token_secret, registry, members)?,
     }
     // Reject a URL that is in use only if its member is connected. A machine that has lost all its
     // files must be able to rejoin at the same address with a token.
@@ -134,7 +133,7 @@ pub(crate) async fn remove_replaced(
     if find(credential, &registry, &members)?.is_some() {
         return Ok(());
     }
-    check_token(token_secret, &registry)?;
+    tokens::check(token_secret, &registry, &members)?;
     let responsive = pilot.query_all(PeerRequest::Version(())).await;
     for replaced in Vec::from_iter(with_same_name(name, peer_url, &registry, &members)) {
         let id = NodeId(replaced.member);
@@ -142,7 +141,19 @@ pub(crate) async fn remove_replaced(
             let reason = format!("{name:?} still runs at {}", replaced.peer_url);
             return Err(Status::already_exists(format!("{reason}; stop it first, or set --name")));
         }
+        // A removal by an operator would end the new machine's token, so list the member as
+        // replaced until its machine is revoked.
+        let set_replaced = |is_replaced: bool| {
+            pilot.update_registry(move |registry, members| {
+                registry.replaced.retain(|other| *other != id.0);
+                let is_known = members.current.contains_key(&id) || members.removed.contains(&id);
+                registry.replaced.extend((is_replaced && is_known).then_some(id.0));
+                Ok(())
+            })
+        };
+        set_replaced(true).await?;
         remove(pilot, replaced).await?;
+        set_replaced(false).await?;
         info!("name" = name, "peer-url" = replaced.peer_url, "removed a machine that is replaced");
     }
     Ok(())
@@ -254,17 +265,6 @@ pub(crate) fn unknown_machine() -> Status {
         "the cluster does not know this machine: it must join again; `etcdctl token create` prints \
          a new token",
     )
-}
-
-pub(crate) fn check_token(secret: Option<&str>, registry: &Registry) -> Result<(), Status> {
-    let hash = secret.map(pki::hash);
-    let reason = match registry.tokens.iter().find(|token| Some(&token.hash) == hash.as_ref()) {
-        Some(token) if token.expires > unix_time_after(Duration::ZERO) => return Ok(()),
-        Some(_) => "the token has expired",
-        None if secret.is_none() => return Err(unknown_machine()),
-        None => "the token is wrong, was revoked, or has long expired",
-    };
-    Err(Status::unauthenticated(format!("{reason}; `etcdctl token create` prints a new token")))
 }
 
 #[cfg(test)]

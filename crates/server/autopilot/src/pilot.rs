@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use config::Config;
@@ -80,6 +81,8 @@ pub(crate) struct RuntimeState {
     pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
     /// Serializes updates of the listeners' revocation rules.
     pub(crate) applying_revocations: Mutex<()>,
+    /// Whether a CA rotation has locked this member out, so that it rejects all certificates.
+    pub(crate) is_locked_out: AtomicBool,
     registry_timer: Mutex<VersionTimer>,
 }
 
@@ -172,6 +175,7 @@ impl Pilot {
             machine_hash,
             backup_problems,
             applying_revocations: Mutex::default(),
+            is_locked_out: AtomicBool::new(false),
             registry_timer,
         });
         Self { handle: handle.clone(), config: Arc::new(config.clone()), runtime, listeners }

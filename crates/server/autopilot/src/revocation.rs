@@ -29,7 +29,15 @@ const SERIAL_LENGTHS: RangeInclusive<usize> = 14..=40;
 const WARNING_SERIALS_MAX: usize = 5;
 
 const UNLISTED_NEEDS_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in \
-    `etcdctl cert list` and those with an open connection can be revoked";
+    `etcdctl cert list` and those with an open connection can be revoked; finish the upgrade, and \
+    repeat this command";
+
+const PEER_NEEDS_UPGRADE: &str = "until `etcdctl upgrade finish`, members still connect to a peer \
+    with a revoked peer.pem; finish the upgrade, or remove the machine";
+
+const NAMES_FULL: &str = "the list of revoked names is full, so certificates that `etcdctl cert \
+    list` lacks stay valid; revoke those by serial number, or rotate the CAs with `etcdctl ca \
+    start`, which also shortens the list";
 
 /// The argument of a revocation. It is matched both as a user name and as a serial number, because
 /// a short argument can be either.
@@ -59,8 +67,14 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     let contains_digits = |it: &Certificate| {
         !it.user.is_empty() && it.serial != selector.serial && it.serial.contains(digits)
     };
+    // The reason why some of the certificates may stay valid.
+    let mut shortfall = None;
     if !selector.is_serial {
-        pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)?;
+        if !pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)? {
+            shortfall = Some(NAMES_FULL);
+        } else if !can_revoke_unlisted && pilot.machine_dir().is_ok() {
+            shortfall = Some(UNLISTED_NEEDS_UPGRADE);
+        }
     } else if unlisted.is_empty() && selector.is_missing_from(&registry) {
         if SERIAL_LENGTHS.contains(&selector.serial.len())
             && registry.certificates.iter().any(contains_digits)
@@ -76,19 +90,19 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     let revoked = pilot.update_registry(|registry, _| Ok(selector.revoke_in(registry, &unlisted)));
     let certificates = revoked.await?;
     info!("name" = name, "known" = certificates.len(), "revoked certificates");
+    if machine.is_some() && !pilot.supports_rotation_lockout() {
+        shortfall = Some(PEER_NEEDS_UPGRADE);
+    }
+    if let Some(reason) = shortfall {
+        let count = certificates.len();
+        let message = format!("the revocation is incomplete (revoked: {count}): {reason}");
+        return Err(Status::failed_precondition(message));
+    }
 
     let mut warnings =
         remaining_access_warnings(&pilot.registry_and_members().0, &selector, &certificates);
     if pilot.handle.peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty())) {
         warnings.push("the user's password still works; see `etcdctl user passwd`".to_owned());
-    }
-    if !can_revoke_unlisted && !selector.is_serial && !certificates.is_empty() {
-        warnings.push(format!("{UNLISTED_NEEDS_UPGRADE}; repeat this command afterwards"));
-    }
-    if machine.is_some() && !pilot.supports_rotation_lockout() {
-        let reason = "members still connect to a peer with a revoked peer.pem, and a 0.1.4 machine \
-             does not replace that file";
-        warnings.push(format!("until `etcdctl upgrade finish`, {reason}"));
     }
     // A member applies all revocations before it builds its report, so an up-to-date report
     // confirms that the member enforces this revocation.

@@ -16,15 +16,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pki::{CaState, CertificateAuthority, Keyring, RotationPhase, SigningCas, bundle};
+use pki::{CaState, CertificateAuthority, Keyring, MachineDir, RotationPhase, SigningCas, bundle};
 use proto::autopilotpb::ca_rotate_request::Step;
 use proto::autopilotpb::{CaDependent, CaRotateRequest, CaStatusResponse, Machine, Registry};
 use proto::message;
 use state::Member;
+use tls::ParsedCertificate;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::info;
 
+use crate::expiry::unix_seconds;
 use crate::leaks::{self, ReportedLeaks};
 use crate::machines::is_valid;
 use crate::member_reports::{self, MemberReport, MemberReports, label};
@@ -137,6 +139,12 @@ async fn start(
     current: &Keyring,
     request: &CaRotateRequest,
 ) -> Result<Vec<String>, Status> {
+    if !pilot.supports_rotation_lockout() {
+        return Err(Status::failed_precondition(
+            "run `etcdctl upgrade finish` first; until then, a copy of a machine's files or a \
+             leaked backup key could obtain the new keys",
+        ));
+    }
     let leaks = ReportedLeaks::from_request(pilot, request).await?;
     let CaRotateRequest { certificate_pem, key_pem, .. } = request;
     let (state, directory) = (&current.state, pilot.machine_dir()?);
@@ -166,11 +174,7 @@ async fn start(
     };
     let next = prepare().map_err(|reason| Status::invalid_argument(reason.to_string()))?;
     let mut started = state.start_rotation(next.state.current.clone());
-    // Record the leaked backup keys only if all members support that. A member on release 0.1.4
-    // drops the list when it stores a step, so the members would disagree.
-    if pilot.supports_rotation_lockout() {
-        started.leaked_recipients.extend(leaks.recipients.clone());
-    }
+    started.leaked_recipients.extend(leaks.recipients.clone());
     check_space_to_rotate(&pilot.registry_and_members().0, &started)?;
     let notes = leaks.lock_out(pilot).await?;
     directory.add_keys(&next).map_err(Status::internal)?;
@@ -214,11 +218,18 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
     let (is_final_step, new_ca_id) =
         (state.phase == RotationPhase::Reissuing, signing_ca_id(state)?);
     let next = if is_final_step { final_state(state, &reports) } else { state.start_reissuing() };
+    // The bundle also has the CAs that an operator has appended.
+    let bundle_file = pilot.machine_dir()?.file(MachineDir::CLIENT_CA);
+    let trusted_cas = pki::read(&bundle_file).map_err(Status::internal)?;
+    let trusted_cas = bundle::update(&trusted_cas, "", &next.retired_bundle());
     let change = |registry: &mut Registry| {
         // Drop the join tokens. They contain the fingerprint of the old peer CA, or an attacker
         // with an old key may have created them.
         registry.tokens.clear();
         expire_user_certificates(registry, |ca| is_final_step && ca != new_ca_id);
+        if is_final_step {
+            forget_revoked_names(registry, &trusted_cas);
+        }
         Ok(())
     };
     commit_step(pilot, state, &next, change).await
@@ -308,6 +319,18 @@ fn expire_user_certificates(registry: &mut Registry, is_retired: impl Fn(&str) -
     {
         certificate.expires = certificate.expires.min(unix_time_after(Duration::ZERO));
     }
+}
+
+/// Drops the revoked names that are older than all of the `trusted_cas`. Such a revocation covers
+/// only certificates from retired CAs.
+fn forget_revoked_names(registry: &mut Registry, trusted_cas: &str) {
+    let earliest_use = |ca: &ParsedCertificate| match pki::is_external_ca(&bundle::encode([ca])) {
+        true => ca.validity()[0],
+        // A generated CA is valid from a fixed date, but its expiry shows when it was made.
+        false => ca.validity()[1] - pki::LIFETIME_MAX - pki::BACKDATE_BY,
+    };
+    let oldest = bundle::parse(trusted_cas).iter().map(earliest_use).min().map(unix_seconds);
+    registry.revoked_users.retain(|_, revoked_at| Some(*revoked_at) >= oldest);
 }
 
 /// Polls the members until all that respond have applied the current step, or the request timeout
@@ -442,4 +465,20 @@ fn dependent_connections(state: &CaState, reports: &MemberReports) -> Vec<CaDepe
         }
     }
     dependents
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revoked_name_is_forgotten_only_if_it_predates_all_trusted_cas() {
+        let [new_ca, _] = Keyring::from(SigningCas::generate(None).unwrap()).state.current;
+        let (mut registry, now) = (Registry::default(), unix_time_after(Duration::ZERO));
+        assert!(
+            registry.revoke_user("before", now - 86_400) && registry.revoke_user("during", now)
+        );
+        forget_revoked_names(&mut registry, &new_ca);
+        assert_eq!(Vec::from_iter(registry.revoked_users.into_keys()), ["during"]);
+    }
 }

@@ -63,7 +63,9 @@ pub(crate) async fn issue(
             let record = renewable_record(registry, ca_state, previous, name)?;
             let is_valid = previous.verify(&bundle::parse(&ca_state.newest()[0]), None).is_ok()
                 && bundle::has_issuers_from(&request.former_pem, &ca_state.newest()[0]);
-            if is_valid && record.expires > unix_time_after(lifetime / 2) {
+            // A request for a shorter lifetime is due at once. The margin allows for clock skew.
+            let is_too_long = record.expires > unix_time_after(lifetime + pki::BACKDATE_BY);
+            if is_valid && !is_too_long && record.expires > unix_time_after(lifetime / 2) {
                 response.certificate = Some(record);
                 return Ok(response);
             }

@@ -268,6 +268,9 @@ impl World {
             self.keys.push(BackupKey::generate());
             line += &format!(" --leaked-backup-key={leaked} --new-backup-key={}", self.recipient());
         }
+        if line == "ca start" {
+            line += " --nothing-leaked";
+        }
         println!("{line}");
         let etcdctl = self.etcdctl();
         eventually(WAIT_MAX, &line, || etcdctl.try_run(&Vec::from_iter(line.split(' '))));

@@ -9,7 +9,7 @@ use harness::until;
 use integration::{Cluster, Machine, Server, WAIT_MAX, succeed};
 
 use super::identities::{PUT, TlsClient, cert_issue, make_certificate};
-use super::{RECIPIENT, check_fails, identity_files};
+use super::{RECIPIENT, check_fails, identity_files, rotate};
 
 #[test]
 fn the_gateway_authenticates_by_certificate_and_rejects_other_origins() {
@@ -83,9 +83,9 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
 
     let etcdctl = a.etcdctl();
     check_fails(&etcdctl, "config set tls-san=other.example", "not authorized");
-    check_fails(&etcdctl, "ca start", "your own client CA");
-    check_fails(&etcdctl, &format!("ca start {}", first.join(" ")), "a new key");
-    etcdctl.run(&["ca", "start", &second[0], &second[1]]);
+    check_fails(&etcdctl, "ca start --nothing-leaked", "your own client CA");
+    check_fails(&etcdctl, &format!("ca start --nothing-leaked {}", first.join(" ")), "a new key");
+    etcdctl.run(&["ca", "start", "--nothing-leaked", &second[0], &second[1]]);
     check_fails(&etcdctl, "ca abort", "for good");
     for step in ["reissue", "finish"] {
         etcdctl.run(&["ca", step, "--force"]);
@@ -93,9 +93,7 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
     check("--renew");
     assert!(!by_first.can_put(&a));
 
-    for step in ["start", "reissue", "finish"] {
-        etcdctl.run(&["ca", step, "--force"]);
-    }
+    rotate(&etcdctl, &["start", "reissue", "finish"], &["--force"]);
     let [ca, ..] = TlsClient::issue(&a, "user", &["--renew"]).files();
     assert_eq!(fs::read_to_string(ca).unwrap().matches("BEGIN").count(), 1, "the root is gone");
 }
@@ -116,6 +114,7 @@ fn cert_issue_renews_in_place_until_the_user_is_deleted() {
     let old_key = fs::read(&key).unwrap();
     assert_eq!(cert_issue(&a, "user", &["--renew", "--life=7d"])["changed"], true);
     assert_eq!(cert_issue(&a, "user", &["--renew"])["changed"], false);
+    assert_eq!(cert_issue(&a, "user", &["--renew", "--life=6d"])["changed"], true);
     assert_eq!(fs::read(&key).unwrap(), old_key);
     assert_eq!(fs::metadata(&certificate).unwrap().permissions().mode() & 0o777, 0o640);
     assert!(user.can_put(&a) && !warns());

@@ -11,13 +11,14 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use harness::{READY_LINE, until};
 use integration::{Machine, WAIT_MAX, succeed};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::identities::{TlsClient, http_exchange};
 use super::{
-    check_fails, contains_on_disk, put_and_wait_for_backup, run_for_stderr, run_interactive,
-    three_machines, wait_for_line, wait_for_roles,
+    check_fails, contains_on_disk, new_token, put_and_wait_for_backup, rotate, run_for_stderr,
+    run_interactive, three_machines, wait_for_line, wait_for_roles,
 };
 
 /// A copy of a machine's directory, reduced to the certificate request that can be built from it.
@@ -95,9 +96,7 @@ fn the_new_ca_certificate_does_not_readmit_a_machine_that_missed_a_rotation() {
     let (etcdctl, running_disk) = (a.etcdctl(), StolenDisk::copy_from(&b));
     assert!(running_disk.can_get_certificates(&a));
     c.stop();
-    for step in ["start", "reissue", "finish"] {
-        etcdctl.run(&["ca", step, "--force"]);
-    }
+    rotate(&etcdctl, &["start", "reissue", "finish"], &["--force"]);
     let old_key = fs::read(c.file("ca.key")).unwrap();
     fs::copy(a.file("peer-ca.crt"), c.file("peer-ca.crt")).unwrap();
     c.spawn(&["join"]).wait_for("this machine has missed a CA rotation");
@@ -116,7 +115,7 @@ fn a_join_token_readmits_a_running_or_moved_member_that_missed_a_rotation_step()
     let ([a, _b, mut c], _) = three_machines(&[]);
     let etcdctl = a.etcdctl();
     let rotate_without = |machine: &mut Machine| {
-        etcdctl.run(&["ca", "start"]);
+        etcdctl.run(&["ca", "start", "--nothing-leaked"]);
         machine.stop();
         ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step, "--force"]));
         etcdctl.run(&["token", "create"]).trim().to_owned()
@@ -192,14 +191,14 @@ fn a_read_replica_finds_a_voter_for_an_encrypted_backup() {
 
 #[test]
 fn removing_a_machine_during_a_rotation_requires_another_rotation() {
-    let ([a, _b, mut c], token) = three_machines(&[]);
+    let ([a, _b, mut c], _) = three_machines(&[]);
     let etcdctl = a.etcdctl();
     let id = etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
-    etcdctl.run(&["ca", "start"]);
+    etcdctl.run(&["ca", "start", "--nothing-leaked"]);
     fs::remove_dir_all(c.stop().file("")).unwrap();
     let output = run_for_stderr(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
     assert!(output.contains("keys of the present rotation"), "{output}");
-    c.spawn(&["join", &token]).wait_for(READY_LINE);
+    c.spawn(&["join", &new_token(&etcdctl)]).wait_for(READY_LINE);
     wait_for_roles(&etcdctl, "a b c", "");
     etcdctl.run(&["ca", "reissue"]);
     check_fails(&etcdctl, "ca start --lost-machine=c", "may have leaked too");
@@ -219,14 +218,45 @@ fn a_running_member_left_behind_by_a_forced_rotation_is_reported_as_unhealthy() 
     // A file cannot replace a directory, so the member cannot store the new CAs and misses the
     // rotation.
     fs::create_dir(c.file("ca.json.part")).unwrap();
-    for step in ["start", "reissue", "finish"] {
-        etcdctl.run(&["ca", step, "--force"]);
-    }
+    rotate(&etcdctl, &["start", "reissue", "finish"], &["--force"]);
     wait_for_line(&etcdctl, &["autopilot", "status"], &[" c ", "silent"]);
     let doctor = String::from_utf8(etcdctl.output(&["doctor"], "").stdout).unwrap();
     assert!(doctor.contains("2 of 3 voters are available"), "{doctor}");
     let drain = etcdctl.try_run(&["member", "drain", "b"]).unwrap_err();
     assert!(drain.contains("would cost the quorum"), "{drain}");
+}
+
+#[test]
+fn a_member_that_a_rotation_has_locked_out_serves_nobody_until_it_joins_again() {
+    let ([mut a, mut b, c], _) = three_machines(&[]);
+    let (etcdctl, old) = (a.etcdctl(), TlsClient::issue(&a, "old", &["--role=root"]));
+    let can_read = || {
+        let range = r#"{"key":"eA==","serializable":true}"#;
+        old.request(&c, "POST /v3/kv/range", range).is_ok_and(|it| it.starts_with("200"))
+    };
+    until("the user", can_read);
+    // A member that has merely lost its quorum keeps serving.
+    (a.process, b.process) = (None, None);
+    c.wait_for("failed to refresh this machine's certificates");
+    assert!(can_read());
+
+    c.process.as_ref().unwrap().signal(Signal::STOP);
+    a.spawn(&["join"]);
+    b.spawn(&["join"]).wait_for(READY_LINE);
+    a.wait_for(READY_LINE);
+    rotate(&etcdctl, &["start", "reissue", "finish"], &["--force"]);
+    c.process.as_ref().unwrap().signal(Signal::CONT);
+    c.wait_for("a CA rotation has locked this member out");
+    assert!(!can_read());
+
+    let revoked = new_token(&etcdctl);
+    etcdctl.run(&["token", "revoke", &revoked]);
+    let refused =
+        harness::output(&mut c.command(&["join", &revoked, "--start=false"]), "", WAIT_MAX);
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    succeed(&mut c.command(&["join", &new_token(&etcdctl), "--start=false"]));
+    wait_for_roles(&c.etcdctl(), "a b c", "");
+    assert!(!can_read());
 }
 
 #[test]
@@ -271,24 +301,6 @@ fn a_restore_on_a_new_machine_detects_a_leaked_key_from_the_backup() {
     fresh.init(&[&restore[..], &["--backup-encrypt-to", &new.recipient()]].concat());
     until("a backup", || new.reveals_ca_key_of(&fresh, dirs[1].path()));
     assert!(!old.reveals_ca_key_of(&fresh, dirs[1].path()));
-}
-
-#[test]
-fn a_restore_warns_if_it_disables_backup_encryption() {
-    let (key, mut a) = (BackupKey::generate(), Machine::new("a"));
-    let directories = [(); 2].map(|()| TempDir::new().unwrap());
-    let [target, other] = directories.each_ref().map(|it| it.path().to_str().unwrap());
-    let encrypt = format!("--backup-encrypt-to={}", key.recipient());
-    a.init(&["--", "--backup-target", target, "--backup-interval=1s", &encrypt]);
-    let (etcdctl, identity) = (a.etcdctl(), a.dir.path().join("identity"));
-    wait_for_line(&etcdctl, &["backup", "list", target], &["encrypted"]);
-    fs::remove_dir_all(a.stop().file("data")).unwrap();
-    fs::write(&identity, key.private()).unwrap();
-    let source = ["--restore", target, "--identity-file", identity.to_str().unwrap()];
-    a.init(&[&source[..], &["--", "--backup-target", other, "--backup-encrypt-to="]].concat());
-    a.wait_for("new backups are not encrypted");
-    put_and_wait_for_backup(&etcdctl, "after", other);
-    assert!(!etcdctl.run(&["backup", "list", other]).contains("encrypted"));
 }
 
 #[track_caller]

@@ -8,7 +8,7 @@ use harness::{READY_LINE, until};
 use integration::{Machine, Release, Server, WAIT_MAX, eventually, succeed};
 
 use super::identities::{TlsClient, cert_issue, make_certificate};
-use super::{check_fails, run_for_stderr, three_machines, wait_for_roles};
+use super::{check_fails, new_token, run_for_stderr, three_machines, wait_for_roles};
 
 #[test]
 fn each_command_lists_the_certificates_that_it_has_revoked() {
@@ -73,7 +73,8 @@ fn a_machine_replaces_its_own_revoked_certificates() {
 /// direction is enough for Raft.
 #[test]
 fn a_reinstalled_machine_cannot_rejoin_with_its_old_files() {
-    let ([mut a, b, mut c], token) = three_machines(&[]);
+    let ([mut a, b, mut c], _) = three_machines(&[]);
+    let token = new_token(&a.etcdctl());
     let (etcdctl, first) = (b.etcdctl(), a.dir.path().join("first"));
     fs::rename(c.stop().file(""), &first).unwrap();
     until("the new installation", || {
@@ -122,19 +123,78 @@ fn a_revoked_certificate_of_release_0_1_4_keeps_the_quorum_until_upgrade_finish(
 }
 
 #[test]
-fn before_upgrade_finish_the_commands_say_what_they_cannot_revoke() {
+fn before_upgrade_finish_an_incomplete_revocation_fails() {
     let mut a = Machine::new("a");
     a.binary = Server::of_release(Release::V0_1_3).path;
     a.init(&[]);
     a.binary.clone_from(&Server::under_test().path);
     a.stop().spawn(&["init"]).wait_for(READY_LINE);
     let (etcdctl, user) = (a.etcdctl(), TlsClient::issue(&a, "al", &["--prefix=app/"]));
-    assert!(run_for_stderr(&etcdctl, "user delete al").contains("this revokes no certificate"));
+    check_fails(&etcdctl, "user delete al", "would inherit its certificates");
     check_fails(&etcdctl, "cert revoke 4123456789abcdef", "until `etcdctl upgrade finish`");
     let own = TlsClient::from_pem(Some(a.file("peer.pem"))).serial();
     check_fails(&etcdctl, &format!("cert revoke {own}"), "cannot replace a revoked certificate");
-    assert!(run_for_stderr(&etcdctl, "cert revoke al").contains("until `etcdctl upgrade finish`"));
+    check_fails(&etcdctl, "cert revoke al", "(revoked: 1): until `etcdctl upgrade finish`");
     assert!(user.request(&a, "GET /version", "").is_err());
+}
+
+#[test]
+fn the_501st_revoked_name_fails_and_revives_no_certificate() {
+    let mut a = Machine::new("a");
+    a.init(&["--", "--unsafe-no-fsync"]);
+    let (etcdctl, ca) = (a.etcdctl(), [a.file("ca.crt"), a.file("ca.key")]);
+    let file = make_certificate(a.dir.path().join("first"), "first", Some([&ca[0], &ca[1]]), &[]);
+    let [first, root] = [file, a.file("root.pem")].map(|it| TlsClient::from_pem(Some(it)));
+    let connects = |client: &TlsClient| client.request(&a, "GET /version", "").is_ok();
+    assert!(connects(&first));
+    check_fails(&etcdctl, "cert revoke first", "unlisted ones are revoked");
+    for number in 1..500 {
+        let body = format!(r#"{{"name":"user{number}"}}"#);
+        let response = root.request(&a, "POST /v3/auth/user/delete", &body).unwrap();
+        assert!(response.contains("user name not found"), "{response}");
+    }
+    let last = TlsClient::issue(&a, "last", &["--prefix=app/"]);
+    check_fails(&etcdctl, "cert revoke last", "(revoked: 1): the list of revoked names is full");
+    check_fails(&etcdctl, "user delete last", "the user is deleted, but");
+    until("the revocation", || !connects(&last));
+    assert!(!connects(&first));
+
+    // A name that is on the list can be revoked again.
+    cert_issue(&a, "user1", &["--prefix=app/"]);
+    etcdctl.run(&["cert", "revoke", "user1"]);
+}
+
+#[test]
+fn cert_issue_fails_rather_than_ignore_a_flag() {
+    let mut a = Machine::new("a");
+    a.init(&[]);
+    let (etcdctl, dir) = (a.etcdctl(), a.dir.path().display());
+    let check =
+        |line: &str, why| check_fails(&etcdctl, &format!("cert issue --dir={dir} {line}"), why);
+    etcdctl.run(&["role", "add", "reader"]);
+    for (line, why) in [
+        ("al --prefix=/a/ --kubeadm", "to confine the user"),
+        ("al --role=reader --kubeadm", "to confine the user"),
+        ("al --prefix=/a/ --role=root", "to confine the user"),
+        ("root --prefix=/a/", "has the root role"),
+        ("al --prefix=", "an empty --prefix"),
+        ("al --role=", "--role is empty"),
+        ("al --dir=", "--dir is empty"),
+        ("al --no-common-name --kubeadm", "has no permissions"),
+    ] {
+        check(line, why);
+    }
+    assert_eq!(etcdctl.json(&["cert", "list"]), serde_json::json!([]));
+    assert_eq!(etcdctl.run(&["user", "list"]), "root\n");
+    cert_issue(&a, "apiserver", &["--kubeadm", "--role=root"]);
+
+    // A timer may repeat the first command's flags, and renews even if they are outdated.
+    let user = TlsClient::issue(&a, "al", &["--prefix=app/", "--role=reader"]);
+    cert_issue(&a, "al", &["--renew", "--prefix=app/", "--role=reader"]);
+    let serial = user.serial();
+    check("al --renew --life=1d --prefix=other/", "--renew changes no permissions");
+    assert!(user.serial() != serial && user.can_put(&a));
+    check("al --renew --no-common-name", "--renew keeps the common name");
 }
 
 #[test]

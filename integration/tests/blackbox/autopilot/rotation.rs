@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use super::identities::{TlsClient, cert_issue, http_exchange, make_certificate};
 use super::leaks::StolenDisk;
 use super::{
-    RECIPIENT, check_fails, identity_files, put_and_wait_for_backup, run_for_stderr,
-    run_interactive, three_machines, wait_for_line, wait_for_roles,
+    RECIPIENT, check_fails, identity_files, new_token, put_and_wait_for_backup, rotate,
+    run_for_stderr, run_interactive, three_machines, wait_for_line, wait_for_roles,
 };
 
 /// Signs a certificate for the root user, as an attacker with the machine's current CA key could.
@@ -55,7 +55,8 @@ fn check_writes_succeed_during(machines: &[&Machine], user: &TlsClient, steps: i
 
 #[test]
 fn a_rotation_fails_no_request_and_invalidates_the_old_keys_and_tokens() {
-    let (([a, mut b, c], token), mut d) = (three_machines(&[]), Machine::new("d"));
+    let (([a, mut b, c], _), mut d) = (three_machines(&[]), Machine::new("d"));
+    let token = new_token(&a.etcdctl());
     let (user, etcdctl) = (TlsClient::issue(&a, "user", &["--prefix=app/"]), a.etcdctl());
     let (as_root, as_peer) =
         (forge_root_certificate(&c, "ca"), forge_root_certificate(&c, "peer-ca"));
@@ -63,7 +64,7 @@ fn a_rotation_fails_no_request_and_invalidates_the_old_keys_and_tokens() {
     assert!(as_root.can_put(&a) && http_exchange(connect_peer(), "GET /members", "").is_ok());
     check_fails(&etcdctl, "ca finish", "no rotation");
     check_writes_succeed_during(&[&a, &b, &c], &user, || {
-        etcdctl.run(&["ca", "start"]);
+        etcdctl.run(&["ca", "start", "--nothing-leaked"]);
         check_fails(&etcdctl, "ca reissue", &format!("revoke certificate {}", user.serial()));
         cert_issue(&a, "user", &["--renew"]);
         check_fails(&etcdctl, "ca reissue", "uses old certificate");
@@ -76,13 +77,10 @@ fn a_rotation_fails_no_request_and_invalidates_the_old_keys_and_tokens() {
 
     let mut open_stream = connect_peer();
     check_writes_succeed_during(&[&a, &b, &c, &d], &user, || {
-        for step in ["start", "reissue", "reissue", "finish", "finish"] {
-            d.etcdctl().run(&["ca", step]);
-            if step == "reissue" {
-                open_stream = connect_peer();
-                open_stream.flush().unwrap();
-            }
-        }
+        rotate(&d.etcdctl(), &["start", "reissue", "reissue"], &[]);
+        open_stream = connect_peer();
+        open_stream.flush().unwrap();
+        rotate(&d.etcdctl(), &["finish", "finish"], &["--yes"]);
         assert_eq!(cert_issue(&a, "user", &["--renew"])["changed"], true);
     });
     assert!([&a, &b, &c, &d].iter().all(|machine| !as_root.can_put(machine)));
@@ -103,9 +101,7 @@ fn a_member_that_was_down_for_a_whole_rotation_rejoins_with_a_new_token() {
     let ([a, _b, mut c], _) = three_machines(&[]);
     let (etcdctl, members) = (a.etcdctl(), a.etcdctl().run(&["member", "list"]));
     c.stop();
-    for step in ["start", "abort", "start"] {
-        etcdctl.run(&["ca", step]);
-    }
+    rotate(&etcdctl, &["start", "abort", "start"], &[]);
     for step in ["reissue", "finish"] {
         check_fails(&etcdctl, &format!("ca {step}"), "member \"c\": does not respond");
         etcdctl.run(&["ca", step, "--force"]);
@@ -132,9 +128,7 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
         (a.etcdctl(), forge_root_certificate(&a, "ca"), a.dir.path().join("older"));
     put_and_wait_for_backup(&etcdctl, "before", target);
     etcdctl.run(&["backup", "save", older.to_str().unwrap(), "--encrypt-to", RECIPIENT]);
-    for step in ["start", "reissue", "finish"] {
-        etcdctl.run(&["ca", step]);
-    }
+    rotate(&etcdctl, &["start", "reissue", "finish"], &[]);
     let new = TlsClient::issue(&a, "root", &[]);
     put_and_wait_for_backup(&etcdctl, "after", target);
     fs::remove_dir_all(a.stop().file("data")).unwrap();
@@ -150,7 +144,7 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
             &[&restore[..], &["--", "--backup-target", own.path().to_str().unwrap()]].concat(),
         );
         assert_eq!([new.can_put(machine), old.can_put(machine)], [has_new, !has_new]);
-        machine.etcdctl().run(&["ca", "start"]);
+        machine.etcdctl().run(&["ca", "start", "--nothing-leaked"]);
         machine.stop();
     }
 }
@@ -163,7 +157,7 @@ fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
     let token = a.init(&["--voters=1"]);
     let [kept, deleted] =
         ["kept", "deleted"].map(|it| TlsClient::issue(&a, it, &["--prefix=app/"]));
-    a.etcdctl().run(&["user", "delete", "deleted"]);
+    check_fails(&a.etcdctl(), "user delete deleted", "the user is deleted, but");
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     let first = TlsClient::from_pem(Some(b.dir.path().join("first.pem")));
     fs::copy(b.file("root.pem"), b.dir.path().join("first.pem")).unwrap();
@@ -171,7 +165,7 @@ fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
     a.stop().spawn(&["init"]).wait_for(READY_LINE);
     c.spawn(&["join", &token]).wait_for(READY_LINE);
     let etcdctl = a.etcdctl();
-    for line in ["ca start", "config set tls-san=a.example"] {
+    for line in ["ca start --nothing-leaked", "config set tls-san=a.example"] {
         check_fails(&etcdctl, line, "upgrade finish");
     }
     c.binary.clone_from(&b.binary);
@@ -189,7 +183,7 @@ fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
     assert!(String::from_utf8_lossy(&removal.stderr).contains("etcdctl ca start"));
     until("the revocation", || !first.can_put(&a) && !second.can_put(&a));
     for step in ["start", "reissue", "finish"] {
-        etcdctl.run(&["ca", step]);
+        rotate(&etcdctl, &[step], &[]);
         cert_issue(&a, "kept", &["--renew"]);
         assert!(kept.can_put(&c));
     }
@@ -205,7 +199,7 @@ fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
     let [kept, named, numbered, deleted, stale] =
         names.map(|name| TlsClient::issue(&a, name, &["--prefix=app/"]));
     etcdctl.run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
-    etcdctl.run(&["ca", "start"]);
+    etcdctl.run(&["ca", "start", "--nothing-leaked"]);
     fs::remove_dir_all(b.stop().file("data")).unwrap();
     etcdctl.remove_member(
         etcdctl.json(&["autopilot", "status"])["members"][1]["id"].as_str().unwrap(),
@@ -248,9 +242,7 @@ fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
 fn a_voter_that_missed_a_rotation_completes_the_quorum_with_copied_keys() {
     let ([mut a, b, mut c], _) = three_machines(&[]);
     c.stop();
-    for step in ["start", "reissue", "finish"] {
-        a.etcdctl().run(&["ca", step, "--force"]);
-    }
+    rotate(&a.etcdctl(), &["start", "reissue", "finish"], &["--force"]);
     a.process = None;
     for name in ["ca.json", "ca.key", "peer-ca.key"] {
         fs::copy(b.file(name), c.file(name)).unwrap();
@@ -294,7 +286,7 @@ fn a_reissue_is_undone_without_a_failed_request() {
     let ([a, b, mut c], _) = three_machines(&[]);
     let (etcdctl, old_ca) = (a.etcdctl(), fs::read_to_string(a.file("ca.crt")).unwrap());
     cert_issue(&a, "user", &["--prefix=app/"]);
-    etcdctl.run(&["ca", "start"]);
+    etcdctl.run(&["ca", "start", "--nothing-leaked"]);
     let user = TlsClient::issue(&a, "user", &["--renew"]);
     // Simulate a Go client, which reloads a renewed certificate, but keeps the CA that it loaded at
     // startup.
@@ -307,6 +299,7 @@ fn a_reissue_is_undone_without_a_failed_request() {
         assert!(!stale.can_put(&b));
         let (has_finished, transcript) = run_interactive(&etcdctl, "ca finish", &["n"]);
         assert!(!has_finished && transcript.contains("restart them: {\"user\"}"), "{transcript}");
+        check_fails(&etcdctl, "ca finish", "pass --yes");
         assert!(run_for_stderr(&etcdctl, "ca abort").contains("return to the old CAs"));
         assert!([&a, &b, &c].iter().all(|it| stale.can_put(it) && user.can_put(it)));
     });
@@ -334,7 +327,7 @@ fn a_rotation_renews_all_certificates_of_a_full_registry() {
     let users = Vec::from_iter(users.take_while(is_issued));
     assert!(users.len() > 50, "{}", users.len());
     check_fails(&etcdctl, &format!("cert issue {:064} {directory}", 9_999), "too many");
-    etcdctl.run(&["ca", "start"]);
+    etcdctl.run(&["ca", "start", "--nothing-leaked"]);
     users.iter().for_each(|user| assert_eq!(cert_issue(&a, user, &["--renew"])["changed"], true));
     for step in ["reissue", "finish"] {
         etcdctl.run(&["ca", step]);
@@ -350,12 +343,10 @@ fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk()
     let etcdctl = machines[0].etcdctl();
     wait_for_roles(&etcdctl, "a b c", "");
     let old_disk = StolenDisk::copy_from(&machines[2]);
-    assert!(run_for_stderr(&etcdctl, "ca start").contains("--nothing-leaked"));
-    for step in ["reissue", "finish"] {
-        etcdctl.run(&["ca", step]);
-    }
+    check_fails(&etcdctl, "ca start", "or pass --nothing-leaked");
+    rotate(&etcdctl, &["start", "reissue", "finish"], &[]);
     cert_issue(&machines[0], "user", &["--prefix=app/"]);
-    assert!(run_for_stderr(&etcdctl, "cert revoke user").contains("older release"));
+    check_fails(&etcdctl, "cert revoke user", "older release");
     let target = format!("backup-target={}", machines[0].dir.path().display());
     etcdctl.run(&["config", "set", &target, "backup-keep-for=2h"]);
     check_fails(&etcdctl, "config set backup-keep-for=1h", "pass --yes");
@@ -369,6 +360,7 @@ fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk()
         assert!(user.can_put(&upgraded), "{at}");
         machines = [one, other, upgraded];
     }
+    check_fails(&etcdctl, "ca start --nothing-leaked", "run `etcdctl upgrade finish` first");
     eventually(WAIT_MAX, "the upgrade", || etcdctl.try_run(&["upgrade", "finish"]));
     assert!(machines.iter().all(|it| user.can_put(it) && !old_disk.can_get_certificates(it)));
     assert!(StolenDisk::copy_from(&machines[2]).can_get_certificates(&machines[0]));

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::identities::TlsClient;
 use super::{
-    RECIPIENT, append_setting, check_fails, identity_files, put_and_wait_for_backup,
+    RECIPIENT, append_setting, check_fails, identity_files, new_token, put_and_wait_for_backup,
     run_for_stderr, run_interactive, wait_for_line,
 };
 use crate::disk_full::Disk;
@@ -48,20 +48,30 @@ fn the_quota_compaction_and_sans_change_without_a_restart() {
         "nothing was changed",
     );
 
-    etcdctl.run(&["config", "set", "auto-compaction-retention=1s", "tls-san=*.lb.example"]);
+    etcdctl.run(&[
+        "config",
+        "set",
+        "auto-compaction-retention=1s",
+        "tls-san=*.lb.example",
+        "--yes",
+    ]);
     until("a compaction", || {
         etcdctl.try_run(&["get", "key", "--rev=1"]).is_err_and(|it| it.contains("compacted"))
     });
+    let mut c = Machine::new("c");
+    c.spawn(&["join", &new_token(&etcdctl), "--tls-san=c.example"]).wait_for("overrides --tls-san");
     let mut user = TlsClient::issue(&a, "user", &["--prefix=app/"]);
     user.0.server_name = Some("one.lb.example".into());
     until("the SAN", || user.can_put(&a) && user.can_put(&b));
-    etcdctl.run(&["config", "unset", "auto-compaction-retention", "tls-san"]);
+    etcdctl.run(&["config", "unset", "auto-compaction-retention", "tls-san", "--yes"]);
     until("the former SANs", || !user.can_put(&b));
     a.spawn(&["init"]).wait_for(READY_LINE);
     assert_eq!(
         [QUOTA, "auto-compaction-retention"].map(|it| config_value(&a, it)),
         ["9000000", "1h0m0s"]
     );
+    b.stop();
+    check_fails(&a.etcdctl(), "config get", "values of some members are unknown");
 }
 
 #[test]
@@ -122,10 +132,6 @@ fn flags_merge_with_the_defaults_and_a_damaged_configuration_is_reported() {
     assert!(
         text.contains("\"InitialCorruptCheck=true,LeaseCheckpoint=true,CompactHashCheck=false\"")
     );
-    append_setting(&a, "--max-txn-ops=1\nETCDD_QUOTA_BACKEND_BYTES=1");
-    a.spawn(&["init"]).wait_for("write ETCD_MAX_TXN_OPS=");
-    a.wait_for("write ETCD_QUOTA_BACKEND_BYTES=");
-    a.wait_for("a setting has no effect");
     for damaged in ["", "ETCD_LOG_LEVEL=info\n"] {
         fs::write(a.file("etcdd.conf"), damaged).unwrap();
         a.spawn(&["init"]).wait_for("is incomplete");
@@ -168,9 +174,12 @@ fn a_destructive_or_insecure_setting_warns_before_it_is_applied() {
         "{transcript}"
     );
     assert!(run_interactive(&etcdctl, "config set tls-san=lb.example", &["y"]).0);
+    for change in ["unset tls-san", "set backup-target="] {
+        check_fails(&etcdctl, &format!("config {change}"), "pass --yes");
+    }
     for (change, warning) in [
-        ("unset tls-san", "drops lb.example"),
-        ("set tls-san=", "drops b.example"),
+        ("unset tls-san --yes", "drops lb.example"),
+        ("set tls-san= --yes", "drops b.example"),
         ("set auto-compaction-retention=1m", "1m0s of history instead of 1h0m0s"),
         ("set quota-backend-bytes=9000000", "quota of 9000000 bytes"),
         ("set backup-keep-for=1h", "kept for 1h0m0s instead of 168h0m0s"),
@@ -183,7 +192,7 @@ fn a_destructive_or_insecure_setting_warns_before_it_is_applied() {
     for key in ["one", "two", "three"] {
         put_and_wait_for_backup(&etcdctl, key, target);
     }
-    assert!(run_for_stderr(&etcdctl, "config set backup-target=").contains("backups stop"));
+    assert!(run_for_stderr(&etcdctl, "config set backup-target= --yes").contains("backups stop"));
     let plain = format!("config set backup-encrypt-to= backup-target={other}");
     check_fails(&etcdctl, &plain, "not encrypted");
     run_for_stderr(&etcdctl, "config unset backup-target");

@@ -7,11 +7,11 @@ use std::process::Command;
 use harness::{READY_LINE, until};
 use integration::{Machine, Process, Server, WAIT_MAX, eventually, succeed};
 
-use super::{check_fails, spawn_in_terminal, three_machines, wait_for_roles};
+use super::{check_fails, new_token, spawn_in_terminal, three_machines, wait_for_roles};
 
 #[test]
 fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
-    let ([a, mut b, mut c], token) = three_machines(&[]);
+    let ([a, mut b, mut c], _) = three_machines(&[]);
     let (etcdctl, mut same_name) = (a.etcdctl(), Machine::new("c"));
     let id = || etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
     let old_id = id();
@@ -26,6 +26,7 @@ fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
     wait_for_roles(&c.etcdctl(), "a b c", "");
     assert_eq!(id(), old_id);
 
+    let token = new_token(&etcdctl);
     same_name.check_rejected(&["join", &token], "add --replace");
     same_name.check_rejected(&["join", &token, "--replace"], "still runs");
     c.stop();
@@ -115,13 +116,16 @@ fn all_machines_get_new_addresses() {
     assert_eq!(c.etcdctl().run(&["get", "key"]), "key\nprecious\n");
 }
 
-/// The routing rules in the network namespace block only the member, which runs as another user.
+/// The routing rules in the network namespace block only one of the two running members, which
+/// runs as another user.
 #[test]
 fn a_move_to_a_port_that_a_firewall_blocks_changes_nothing() {
     let script = r#"
         ip link set lo up && ip rule add pref 9 lookup local && ip rule delete pref 0
         cp "$0" etcdd && chmod 777 .
-        setpriv --reuid 65534 ./etcdd init --dir a --address 127.0.0.1 --voters 1 --token-file t &
+        setpriv --reuid 65534 ./etcdd init --dir a --address 127.0.0.1 --token-file t &
+        ./etcdd join --dir c --name c --address 127.0.0.3 --token-file t --timeout 9m 2> c.log &
+        until grep -qs "$1" c.log; do sleep 0.1; done
         ./etcdd join --dir b --name b --address 127.0.0.2 --token-file t --timeout 9m --start=false
         cp b/credential.json before
         for port in 3380 3379; do
@@ -135,7 +139,8 @@ fn a_move_to_a_port_that_a_firewall_blocks_changes_nothing() {
     let mut shell = Command::new("unshare");
     shell
         .args(["--net", "--pid", "--kill-child", "sh", "-ec", script])
-        .arg(&Server::under_test().path);
+        .arg(&Server::under_test().path)
+        .arg(READY_LINE);
     let output = harness::output(shell.current_dir(&dir), "", WAIT_MAX);
     let [stdout, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success() && stdout.contains("has moved to"), "{errors}");

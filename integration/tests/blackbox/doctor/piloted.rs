@@ -33,6 +33,11 @@ impl Machines {
                 let (clients, peers) = (free(), free());
                 if clients.port() + 1 == peers.port() { Ok(clients) } else { Err(peers) }
             });
+            // The token from `init` admits only the machines of the three voters.
+            if position == 3 {
+                let token = this.etcdctl("root.pem", "root.pem").run(&["token", "create"]);
+                fs::write(this.temp_dir.path().join("token"), token).expect("it is writable");
+            }
             let mut command = Command::new(server.sibling("etcdd"));
             command.current_dir(&this.temp_dir).arg(if position == 0 { "init" } else { "join" });
             command.args([format!("--name=m{position}"), format!("--dir=m{position}")]);

@@ -58,15 +58,15 @@ fn patroni_and_kubernetes_survive_ca_rotation_reconfiguration_and_machine_change
             numbers.inspect(|number| write(database, ports, *number)).count()
         });
         let old_serial = patroni.serial();
-        etcdctl.run(&["ca", "start"]);
+        etcdctl.run(&["ca", "start", "--nothing-leaked"]);
         cert_issue(&a, "patroni", &["--renew"]);
         // Patroni rereads its certificate files for each connection, but kube-apiserver reads its
         // CA only once, so a second one is started.
         etcdctl.run(&["cert", "revoke", &old_serial]);
         cert_issue(&a, "kubernetes", &["--renew", "--kubeadm"]);
         api_server = start(ports[1]);
-        for step in ["reissue", "finish"] {
-            eventually(WAIT_MAX, step, || etcdctl.try_run(&["ca", step]));
+        for step in [&["ca", "reissue"][..], &["ca", "finish", "--yes"]] {
+            eventually(WAIT_MAX, step[1], || etcdctl.try_run(step));
         }
         etcdctl.run(&["config", "set", "quota-backend-bytes=4000000000"]);
         b.stop().spawn(&["move"]).wait_for(READY_LINE);

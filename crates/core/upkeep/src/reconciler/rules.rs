@@ -109,12 +109,11 @@ impl ActionPlanner<'_> {
             self.members.removed.contains(&NodeId(id)) && !self.registry.replaced.contains(&id)
         };
         let mut machines = self.registry.machines.iter();
-        let index = machines
-            .position(|machine| !machine.is_revoked && was_removed_by_operator(machine.member))?;
-        Some((
-            self.update_registry(|registry| registry.machines[index].is_revoked = true),
-            ActionReason::RemovedByOperator,
-        ))
+        machines.find(|machine| !machine.is_revoked && was_removed_by_operator(machine.member))?;
+        let update = self.update_registry(|registry| {
+            registry.revoke_machines(|machine| was_removed_by_operator(machine.member));
+        });
+        Some((update, ActionReason::RemovedByOperator))
     }
 
     /// Plans to set the initial voter target to the current voter count, once all live members run

@@ -138,14 +138,11 @@ impl ClusterService {
                 }
             }
             registry.replaced.retain(|replaced| *replaced != id.0);
-            for machine in
-                registry.machines.iter_mut().filter(|entry| entry.hash.starts_with(&hex_id))
-            {
-                if members.current.contains_key(&NodeId(machine.member)) {
-                    return Ok(None);
-                }
-                machine.is_revoked = true;
+            let mut named = registry.machines.iter().filter(|it| it.hash.starts_with(&hex_id));
+            if named.any(|machine| members.current.contains_key(&NodeId(machine.member))) {
+                return Ok(None);
             }
+            registry.revoke_machines(|machine| machine.hash.starts_with(&hex_id));
             Ok(Some(Arc::clone(members)))
         });
         changed.await.map_err(error::from_host_error)?

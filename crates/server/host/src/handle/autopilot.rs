@@ -69,24 +69,21 @@ impl Handle {
         })
     }
 
-    /// Revokes the certificates of `user` that the registry does not list.
-    pub async fn revoke_unlisted(&self, user: &str) -> Result<(), Error> {
+    /// Revokes the certificates of `user` that the registry does not list. Returns `false` if the
+    /// registry has no room for another revoked name.
+    pub async fn revoke_unlisted(&self, user: &str) -> Result<bool, Error> {
         // A certificate's common name has 1 to 64 bytes, so a user with a longer or empty name
         // cannot have a certificate.
         if !self.can_revoke_unlisted() || !(1..=64).contains(&user.len()) {
-            return Ok(());
+            return Ok(true);
         }
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-        let auth = self.peek(|state| Arc::clone(&state.auth));
-        let update = self.change_registry(|registry, _| {
-            let exists = |name: &str| auth.users().any(|existing| existing == name);
-            // The list of revocations is bounded. If it is full, the oldest one is evicted.
-            if let Some(name) = registry.revoke_user(user, now, exists) {
-                warn!("user-name" = name, "forgetting that unlisted certificates are revoked");
+        let update = self.change_registry(|registry, _| Ok(registry.revoke_user(user, now)));
+        update.await?.inspect(|is_revoked| {
+            if !is_revoked {
+                warn!("user-name" = user, "too many revoked names to revoke unlisted certificates");
             }
-            Ok(())
-        });
-        update.await?
+        })
     }
 
     /// Sets whether this member can save backups. The member reports this to its peers, so that
