@@ -1,5 +1,6 @@
 //! The server side of TLS: accepts connections and verifies client certificates.
 
+use std::convert::Infallible;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::names::Names;
 use crate::reloading::Reloading;
 use crate::revocations::Revocations;
 use crate::verify::{CertificateRules, ClientVerifier, RejectionSlot};
-use crate::{Error, Handshake, Protocol, Refused, Settings, read};
+use crate::{Error, Handshake, Protocol, Refused, Settings, read, trust_monitor};
 
 /// The time limit for a TLS handshake. etcd uses the same value.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +84,14 @@ impl Acceptor {
     #[must_use]
     pub fn revocations(&self) -> &Revocations {
         &self.revocations
+    }
+
+    /// Returns a future that closes the connections that [`revocations`](Self::revocations) guards,
+    /// a few seconds after the files have revoked their certificate or dropped its CA.
+    pub fn monitor_trust(&self) -> impl Future<Output = Infallible> + use<> {
+        let loaded = Arc::clone(&self.loaded);
+        let rules = move || loaded.current().ok()?.client_rules.clone();
+        trust_monitor::monitor(self.revocations.clone(), rules)
     }
 
     /// Returns the `rustls` configuration for the next handshake.

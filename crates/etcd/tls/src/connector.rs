@@ -6,7 +6,7 @@ use std::future::{Ready, ready};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{io, vec};
@@ -21,10 +21,11 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::task::JoinSet;
 use tokio::time;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
@@ -32,10 +33,10 @@ use tower_service::Service;
 use crate::go_messages::{HandshakeFailure, in_words};
 use crate::proxy::{ProxyRules, tunnel_uri};
 use crate::reloading::Reloading;
-use crate::revocations::Revocations;
+use crate::revocations::{Revocable, Revocations};
 use crate::secured::Secured;
 use crate::verify::{CertificateRules, HostCheck, RejectionSlot, ServerVerifier};
-use crate::{ConnectError, Error, Handshake, Pair, Refused, Settings, read};
+use crate::{ConnectError, Error, Handshake, Pair, Refused, Settings, read, trust_monitor};
 
 /// The default ports for URLs without one.
 const HTTP_PORT: u16 = 80;
@@ -63,6 +64,8 @@ pub struct Connector {
     host_check: HostCheck,
     proxy: ProxyRules,
     revocations: Option<Revocations>,
+    /// The task that applies changed files to the connections in `revocations`.
+    trust_monitor: Arc<OnceLock<JoinSet<Infallible>>>,
 }
 
 /// Where a connector dials.
@@ -121,6 +124,7 @@ impl Connector {
             host_check: HostCheck::Required,
             proxy: ProxyRules::default(),
             revocations: None,
+            trust_monitor: Arc::default(),
         }
     }
 
@@ -160,10 +164,11 @@ impl Connector {
     }
 
     /// Rejects servers whose certificates are revoked. Connections opened through the [`Service`]
-    /// implementation are also closed if the certificate is revoked later.
+    /// implementation are also closed if the certificate is revoked later, there or in the CRL
+    /// file, or if the CA file drops its CA.
     #[must_use]
     pub fn with_revocations(self, revocations: Option<&Revocations>) -> Self {
-        Self { revocations: revocations.cloned(), ..self }
+        Self { revocations: revocations.cloned(), trust_monitor: Arc::default(), ..self }
     }
 
     /// Returns the `rustls` configuration for the next handshake.
@@ -348,7 +353,27 @@ impl Connector {
     fn close_on_revocation(&self, stream: Secured<impl Stream + 'static>) -> Box<dyn Stream> {
         let Some(revocations) = &self.revocations else { return Box::new(stream) };
         let chain = stream.server_chain().to_vec();
-        Box::new(revocations.guard_chain(stream, &chain))
+        Box::new(self.guard_with(revocations, stream, &chain))
+    }
+
+    /// Wraps a connection so that it fails once the server's certificate is revoked. Returns `None`
+    /// if no [revocations](Self::with_revocations) are set. Must be called within a Tokio runtime.
+    pub fn guard<S>(&self, stream: S, chain: &[CertificateDer<'_>]) -> Option<Revocable<S>> {
+        Some(self.guard_with(self.revocations.as_ref()?, stream, chain))
+    }
+
+    fn guard_with<S>(
+        &self,
+        revocations: &Revocations,
+        stream: S,
+        chain: &[CertificateDer<'_>],
+    ) -> Revocable<S> {
+        self.trust_monitor.get_or_init(|| {
+            let loaded = Arc::clone(&self.loaded);
+            let rules = move || loaded.current().ok()?.server_rules.clone();
+            JoinSet::from_iter([trust_monitor::monitor(revocations.clone(), rules)])
+        });
+        revocations.guard_chain(stream, chain)
     }
 }
 

@@ -18,6 +18,8 @@
 //!
 //! - Each handshake uses the current contents of the files. If they are invalid, the error is
 //!   logged once, and the last valid contents stay in use.
+//! - A guarded connection is closed when valid files revoke the remote side's certificate, or no
+//!   longer have its CA. It stays open when the certificate expires.
 //! - Certificates are verified for every connection. Session resumption is disabled, because the
 //!   certificate of an earlier connection may no longer be accepted.
 //! - The handshake runs all certificate checks: issuer, validity period, key usage, revocation and
@@ -50,6 +52,7 @@ pub mod fuzzing;
 mod go_messages;
 pub mod http1;
 mod names;
+mod p521;
 mod parsed;
 mod protocol;
 mod proxy;
@@ -60,6 +63,7 @@ mod secured;
 #[cfg(feature = "self-made")]
 mod self_signed;
 mod settings;
+mod trust_monitor;
 mod verify;
 mod x509;
 

@@ -11,7 +11,7 @@ use crate::{Error, Names, Protocol, read};
 
 /// A well-formed certificate. It has not been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ParsedCertificate(Certificate);
+pub struct ParsedCertificate(pub(crate) Certificate);
 
 impl ParsedCertificate {
     /// Parses a DER-encoded certificate.

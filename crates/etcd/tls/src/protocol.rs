@@ -6,6 +6,7 @@ use rustls::crypto::{CipherSuiteCommon, CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};
 
+use crate::p521::P521;
 use crate::x509::SmallRsaKeyProvider;
 
 /// The TLS version names that etcd's flags accept.
@@ -211,6 +212,12 @@ impl Protocol {
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider =
             CryptoProvider { key_provider: &SmallRsaKeyProvider, ..aws_lc_rs::default_provider() };
+        // The other groups that Go enables by default.
+        provider.kx_groups.extend([
+            aws_lc_rs::kx_group::SECP256R1MLKEM768,
+            aws_lc_rs::kx_group::SECP384R1MLKEM1024,
+            &P521,
+        ]);
         if let Some(configured) = &self.suites {
             provider.cipher_suites.retain(|suite| suite.tls13().is_some());
             provider

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use x509_cert::crl::CertificateList;
@@ -147,26 +147,34 @@ pub(crate) fn revoked_serials(file: &Path) -> Result<BTreeSet<Vec<u8>>, Error> {
     parse_crl(file, read_file(file)?)
 }
 
-/// Parses a CRL in PEM or DER, and returns the revoked serial numbers. `file` is used for error
-/// messages.
+/// Parses one CRL in DER or any number in PEM, and returns the revoked serial numbers. `file` is
+/// used for error messages.
 pub(crate) fn parse_crl(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>, Error> {
-    let der = if bytes.starts_with(PEM_BEGIN) {
-        CertificateRevocationListDer::from_pem_slice(&bytes)
-            .map_err(|error| Error::pem(file, "a revocation list", &error))?
-    } else {
-        CertificateRevocationListDer::from(bytes)
-    };
-    if is_v1_crl(&der) {
+    if !bytes.starts_with(PEM_BEGIN) {
+        return parse_der_crl(file, &bytes);
+    }
+    let invalid = |error| Error::pem(file, "a revocation list", &error);
+    let mut lists = CertificateRevocationListDer::pem_slice_iter(&bytes);
+    let first = lists.next().unwrap_or(Err(pem::Error::NoItemsFound));
+    let mut serials = BTreeSet::new();
+    for der in [first].into_iter().chain(lists) {
+        serials.extend(parse_der_crl(file, &der.map_err(invalid)?)?);
+    }
+    Ok(serials)
+}
+
+fn parse_der_crl(file: &Path, der: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
+    if is_v1_crl(der) {
         return Err(Error::content(
             file,
             "x509: unsupported crl version: it must be 2 (`openssl ca` writes that if its \
              configuration has crl_extensions)",
         ));
     }
-    if !has_valid_lengths(&der) {
+    if !has_valid_lengths(der) {
         return Err(Error::content(file, "x509: malformed crl: it is not valid DER"));
     }
-    let list: CertificateList = CertificateList::from_der(&der)
+    let list: CertificateList = CertificateList::from_der(der)
         .map_err(|error| Error::content(file, format!("x509: malformed crl: {error}")))?;
     let entries = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
     let serials =

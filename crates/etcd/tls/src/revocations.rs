@@ -1,6 +1,7 @@
 //! Revokes certificates at runtime, without a CRL file, and closes the connections that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::slice;
@@ -71,7 +72,9 @@ struct ConnectionTable {
 /// The open connections that presented the same certificate chain.
 #[derive(Debug)]
 struct ConnectionGroup {
-    chain: Vec<ParsedCertificate>,
+    /// The ID of the group's first connection.
+    id: u64,
+    chain: Arc<[ParsedCertificate]>,
     signals: BTreeMap<u64, Arc<CloseSignal>>,
 }
 
@@ -131,7 +134,8 @@ impl Revocations {
         table.last_id += 1;
         let (id, entry) = (table.last_id, table.groups.entry(encoded));
         let group_key = Arc::clone(entry.key());
-        let connections = entry.or_insert(ConnectionGroup { chain, signals: BTreeMap::new() });
+        let connections =
+            entry.or_insert(ConnectionGroup { id, chain: chain.into(), signals: BTreeMap::new() });
         connections.signals.insert(id, Arc::clone(&signal));
         let registration = Registration { revocations: self.clone(), group_key, id, signal };
         Revocable { stream, registration }
@@ -156,6 +160,27 @@ impl Revocations {
             .filter(has_earlier_connection)
             .map(|group| group.chain.first().cloned())
             .collect()
+    }
+
+    /// Returns the certificate chains of the open connections, each with an ID that is never
+    /// reused. No chain is empty.
+    pub(crate) fn open_chains(&self) -> Vec<(u64, Arc<[ParsedCertificate]>)> {
+        let table = self.0.lock();
+        let certified = table.groups.values().filter(|group| !group.chain.is_empty());
+        certified.map(|group| (group.id, Arc::clone(&group.chain))).collect()
+    }
+
+    /// Closes the connections that presented this chain.
+    pub(crate) fn close(&self, chain: &[ParsedCertificate]) {
+        let key = Vec::from_iter(chain.iter().flat_map(ParsedCertificate::der).copied());
+        if let Some(group) = self.0.lock().groups.remove(&key[..]) {
+            group.signals.values().for_each(|signal| signal.set());
+        }
+    }
+
+    /// Returns whether the connections of this certificate stay open without its CA.
+    pub(crate) fn spares(&self, leaf: &ParsedCertificate) -> bool {
+        self.0.lock().rules.spared_keys.contains(&leaf.public_key())
     }
 
     pub(crate) fn rejects(&self, presented: &[CertificateDer<'_>]) -> bool {
@@ -218,6 +243,19 @@ impl Drop for Registration {
         if group.signals.is_empty() {
             groups.remove(&self.group_key);
         }
+    }
+}
+
+impl<S> Revocable<S> {
+    /// Waits until the certificate is revoked. This is for a connection that is not a byte stream,
+    /// and so is not read through this wrapper.
+    pub async fn revoked(&self) {
+        let signal = &self.registration.signal;
+        poll_fn(|context| {
+            signal.read_waker.register(context.waker());
+            if signal.is_set.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
     }
 }
 

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
-use crate::parsed::hex;
+use crate::parsed::{ParsedCertificate, hex};
 use crate::revocations::Revocations;
 use crate::x509::{
     self, Certificate, CertificateRole, CertificateSyntaxError, InvalidCertificateKind, TlsVersion,
@@ -130,6 +130,12 @@ enum CertRejectionKind {
     Revoked,
 }
 
+/// Why the certificate of an open connection is no longer accepted.
+pub(crate) enum Distrust {
+    Revoked,
+    UnknownCa,
+}
+
 impl CertificateRules {
     /// Loads the trusted CAs and the CRL.
     pub(crate) fn load(
@@ -202,6 +208,15 @@ impl CertificateRules {
             }
             None => Ok(()),
         }
+    }
+
+    /// Checks a chain that passed a handshake, leaf first, against the CRL and the trusted CAs.
+    pub(crate) fn distrust(&self, chain: &[ParsedCertificate]) -> Option<Distrust> {
+        let chain = Vec::from_iter(chain.iter().map(|certificate| &certificate.0));
+        if chain.iter().any(|certificate| self.crl_serials.contains(certificate.serial())) {
+            return Some(Distrust::Revoked);
+        }
+        (!self.trust_store.has_issuer(&chain, self.algorithms)).then_some(Distrust::UnknownCa)
     }
 
     fn allows(&self, certificate: &Certificate) -> bool {

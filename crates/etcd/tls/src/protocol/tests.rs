@@ -1,6 +1,14 @@
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, NamedGroup, RootCertStore};
+use tokio_rustls::TlsConnector;
 
 use super::{BadProtocol, GO_ONLY_SUITES, Protocol, SUITES};
+use crate::Acceptor;
+use crate::authority::{Authority, Subject};
 
 fn parse(min: &str, max: &str, suites: &[&str]) -> Result<Protocol, BadProtocol> {
     let suites: Vec<String> = suites.iter().map(|name| (*name).to_owned()).collect();
@@ -89,4 +97,28 @@ fn tls_1_2_suites_have_no_record_limit() {
     });
     assert!(tls12_limits.clone().count() >= 6);
     assert!(tls12_limits.all(|limit| limit == u64::MAX));
+}
+
+#[tokio::test]
+async fn a_client_that_offers_only_one_of_gos_groups_connects() {
+    let (ca, directory) = (Authority::new("an authority"), tempfile::tempdir().unwrap());
+    let mut settings = ca.settings(directory.path(), Subject::here("server"));
+    settings.trusted = None;
+    let acceptor = Acceptor::new(&settings, &[]);
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.certificate().as_bytes()).unwrap()).unwrap();
+    for group in
+        [NamedGroup::secp521r1, NamedGroup::secp256r1MLKEM768, NamedGroup::secp384r1MLKEM1024]
+    {
+        let mut provider = Arc::unwrap_or_clone(Protocol::default().provider());
+        provider.kx_groups.retain(|offered| offered.name() == group);
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider));
+        let builder = builder.with_protocol_versions(&[&TLS13]).expect("the group is supported");
+        let config = builder.with_root_certificates(roots.clone()).with_no_client_auth();
+        let (client, server) = tokio::io::duplex(64 << 10);
+        let connect = TlsConnector::from(Arc::new(config));
+        let connect = connect.connect("localhost".try_into().unwrap(), client);
+        let (connected, accepted) = tokio::join!(connect, acceptor.accept(server, None));
+        assert!(connected.is_ok() && accepted.is_ok(), "{group:?}");
+    }
 }

@@ -84,6 +84,32 @@ impl TrustStore {
         self.trusted.iter()
     }
 
+    /// Returns whether signatures lead from the first certificate of `presented`, through any of
+    /// the others, to a trusted one. Unlike [`verify`](Self::verify), this does not depend on the
+    /// time.
+    pub(crate) fn has_issuer(
+        &self,
+        presented: &[&Certificate],
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> bool {
+        let Some((leaf, others)) = presented.split_first() else { return false };
+        if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
+            return true;
+        }
+        let (mut reached, mut others, mut signature_checks) = (vec![*leaf], others.to_vec(), 0);
+        while let Some(certificate) = reached.pop() {
+            let mut is_issuer = |ca: &Certificate| {
+                signature_checks += usize::from(ca.subject.der == certificate.issuer.der);
+                signature_checks <= SIGNATURE_CHECKS_MAX && certificate.is_signed_by(ca, algorithms)
+            };
+            if self.trusted.iter().any(&mut is_issuer) {
+                return true;
+            }
+            reached.extend(others.extract_if(.., |ca| is_issuer(ca)));
+        }
+        false
+    }
+
     /// Verifies a leaf certificate, as Go's `Verify` does. `intermediates` are the untrusted
     /// certificates that may be used to build a chain.
     pub(crate) fn verify(

@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use tls::authority::{Authority, Subject};
 use tls::rustls::ProtocolVersion;
 use tls::rustls::pki_types::ServerName;
@@ -355,4 +357,17 @@ async fn keys_are_parsed_regardless_of_their_pem_label() {
         let server = Settings { own: Some(own), ..server.clone() };
         assert_eq!(handshake(&server, &pki.valid_settings("client")).await, ACCEPTED, "{label}");
     }
+}
+
+#[tokio::test]
+async fn every_crl_in_a_pem_file_is_used() {
+    let pki = TestPki::new();
+    let certified = pki.ca.certify(Subject::here("lost"));
+    let lists = [pki.ca.revoke(&[]), pki.ca.revoke(&[certified.serial])].map(|der| {
+        format!("-----BEGIN X509 CRL-----\n{}\n-----END X509 CRL-----\n", STANDARD.encode(der))
+    });
+    let revoked = Some(pki.write("revoked.crl", lists.concat()));
+    let server = Settings { revoked, ..pki.valid_settings("server") };
+    let client = pki.settings(Some(certified.write(pki.directory(), "lost")));
+    assert!(rejection_reason(&server, &client).await.ends_with("revoked"));
 }
