@@ -9,17 +9,22 @@ use futures_util::future::select_ok;
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint, TokioRuntime};
-use tls::{Connector, Settings};
+use tls::rustls::pki_types::CertificateDer;
+use tls::{Connector, Revocations, Settings};
 use tokio::net::lookup_host;
 use tokio::time;
 
 use crate::error_text::describe_handshake_error;
 use crate::tuning;
-use crate::wire::{self, PROTOCOL};
+use crate::wire::{self, PROTOCOL, StreamFailure};
 
 /// The delay before trying a host's next address (Happy Eyeballs, RFC 6555). Go's `net.Dialer` uses
 /// the same value.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
+
+/// Why a connection is closed after the TLS files have changed.
+pub(crate) const DISTRUSTED: StreamFailure =
+    StreamFailure::Violation("the certificate is no longer trusted");
 
 /// Connects to peers, from one socket for IPv4 and one for IPv6.
 pub(crate) struct QuicDialer {
@@ -61,7 +66,8 @@ impl QuicDialer {
         if !settings.protocol.has_13() {
             return Err(io::Error::other("QUIC needs TLS 1.3, but the TLS settings exclude it"));
         }
-        let connector = Connector::new(settings, &[PROTOCOL]);
+        let connector =
+            Connector::new(settings, &[PROTOCOL]).with_revocations(Some(&Revocations::default()));
         Ok(Self { connector, local_address, endpoints: Mutex::default() })
     }
 
@@ -112,6 +118,13 @@ impl QuicDialer {
         connecting.await.map_err(|error| io::Error::other(describe(error)))
     }
 
+    /// Waits until the CRL file revokes the peer's certificate, or the CA file drops its CA.
+    pub(crate) async fn distrusted(&self, connection: &Connection) -> StreamFailure {
+        let guard = self.connector.guard((), &certificate_chain(connection));
+        guard.expect("the connector has revocations").revoked().await;
+        DISTRUSTED
+    }
+
     /// Closes all connections, so that peers immediately see that this member is stopping.
     pub(crate) fn close(&self) {
         let endpoints = self.endpoints.lock();
@@ -136,6 +149,12 @@ impl QuicDialer {
             Endpoint::new(tuning::endpoint_config(), None, socket, Arc::new(TokioRuntime))?;
         Ok(slot.insert(endpoint).clone())
     }
+}
+
+/// Returns the certificates that the other side of a connection has presented.
+pub(crate) fn certificate_chain(connection: &Connection) -> Vec<CertificateDer<'static>> {
+    let chain = connection.peer_identity().and_then(|identity| identity.downcast().ok());
+    chain.map(|chain| *chain).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -105,6 +105,7 @@ async fn connect_and_send(link: &QuicLink, incarnation: u64) -> String {
         failure = send_frames(&mut heartbeat, reader(Lane::Heartbeat)) => failure,
         failure = send_frames(&mut append, reader(Lane::Append)) => failure,
         failure = send_frames(&mut bulk, reader(Lane::Bulk)) => failure,
+        failure = link.local.dialer.distrusted(&connection) => failure,
         // This branch also detects a closed connection, which an idle lane would not.
         Err(failure) = reverse::receive(link, &connection) => failure,
     };

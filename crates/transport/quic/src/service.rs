@@ -15,7 +15,6 @@ use links::{HelloRejection, IncomingSnapshots};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connecting, VarInt};
 use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, ServerConfig, TokioRuntime};
-use tls::rustls::pki_types::CertificateDer;
 use tls::{Acceptor, HANDSHAKE_TIMEOUT, check_address};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -24,7 +23,7 @@ use tracing::{debug, warn};
 use transport::Lane;
 use units::NodeId;
 
-use crate::dialer::{QuicDialer, QuicLinkState, QuicPeers};
+use crate::dialer::{DISTRUSTED, QuicDialer, QuicLinkState, QuicPeers, certificate_chain};
 use crate::error_text::describe_handshake_error;
 use crate::lanes::connection_lost;
 use crate::tunnel::QuicTunnel;
@@ -183,8 +182,12 @@ impl QuicServer {
             || Err(StreamFailure::Violation("the client did not introduce itself in time"));
         let failure = match first_stream.unwrap_or_else(|_| timed_out()) {
             Ok(Some(member)) => {
-                let Err(failure) = self.serve_member(&connection, member).await;
-                failure
+                let chain = certificate_chain(&connection);
+                let guard = self.acceptor.revocations().guard_chain((), &chain);
+                tokio::select! {
+                    Err(failure) = self.serve_member(&connection, member) => failure,
+                    () = guard.revoked() => DISTRUSTED,
+                }
             }
             Ok(None) => {
                 // Let the client close a tunnel's connection. If this side closed it, the end of
@@ -207,13 +210,8 @@ impl QuicServer {
 
     /// Checks that the client's certificate is valid for the address that it connects from.
     async fn check_certificate(&self, connection: &Connection) -> Result<(), tls::Refused> {
-        let certificate_chain = connection.peer_identity().filter(|_| self.checks_addresses);
-        let certificate_chain = certificate_chain.and_then(|certificate_chain| {
-            certificate_chain.downcast::<Vec<CertificateDer<'static>>>().ok()
-        });
-        let Some(certificate) =
-            certificate_chain.as_ref().and_then(|certificate_chain| certificate_chain.first())
-        else {
+        let chain = certificate_chain(connection);
+        let Some(certificate) = chain.first().filter(|_| self.checks_addresses) else {
             return Ok(());
         };
         let from = connection.remote_address().ip();

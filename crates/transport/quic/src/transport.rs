@@ -65,6 +65,8 @@ impl Quic {
         // The caller may be outside Tokio, but `quinn` registers its sockets with the current
         // runtime.
         let _runtime_guard = runtime.enter();
+        let monitor = server.acceptor.monitor_trust();
+        listener_tasks.spawn(async { match monitor.await {} });
         for socket in sockets {
             let endpoint = server.listen(socket)?;
             listener_tasks.spawn(Arc::clone(&server).run(endpoint));

@@ -2,3 +2,4 @@
 
 mod fixture;
 mod handshakes;
+mod open_connections;

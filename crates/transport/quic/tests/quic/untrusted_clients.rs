@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use harness::{WAIT_MAX, soon};
+use harness::{WAIT_MAX, eventually, soon};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, TokioRuntime};
 use tls::Connector;
@@ -302,6 +302,30 @@ fn certificates_are_checked_on_both_sides() {
     fixture.events.wait_until("the frame is dropped", |events| events.unreachable == [TWO]);
     impostor.events.wait_until("no frame arrives", |events| events.frames.is_empty());
     fixture.assert_still_receives();
+}
+
+#[test]
+fn connections_in_both_directions_are_closed_when_the_ca_file_drops_their_ca() {
+    let ca = Authority::new("ours");
+    let fixture = Fixture::new(TestTls::signed_by(&ca, Subject::here("member")));
+    let drop_ca = |test_tls: &TestTls| {
+        let bundle = test_tls.settings.trusted.as_ref().expect("there is a CA file");
+        std::fs::write(bundle, Authority::new("another").certificate()).expect("it is writable");
+    };
+    let (mut socket, test_tls) =
+        (ReservedSocket::new(), TestTls::signed_by(&ca, Subject::here("dialer")));
+    let (dialer, _) = socket.start(CLUSTER, TWO, &test_tls.settings, Recorder::new());
+    let urls = vec![format!("quic://{}", fixture.socket.address())];
+    dialer.set_peers(&[Peer { id: ONE, urls }]);
+    eventually(WAIT_MAX, "a connection", || dialer.connected(ONE).ok_or("there is none"));
+    drop_ca(&test_tls);
+    eventually(WAIT_MAX, "its end", || dialer.connected(ONE).map_or(Ok(()), |_| Err("it is open")));
+
+    fixture.run_client(async |client, to, settings| {
+        let connection = client.connect_as_member(to, settings).await;
+        drop_ca(&fixture.test_tls);
+        assert!(close_reason(&connection).await.contains("no longer trusted"));
+    });
 }
 
 /// Without the transport's check for TLS 1.3, `quinn` would panic in the first handshake.

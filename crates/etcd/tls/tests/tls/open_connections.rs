@@ -1,0 +1,89 @@
+//! Tests which changes of the CRL file and the CA file close a connection that is already open.
+
+use std::fs;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use harness::soon;
+use tls::authority::{Authority, Certified, Subject};
+use tls::rustls::pki_types::CertificateDer;
+use tls::rustls::pki_types::pem::PemObject;
+use tls::{Acceptor, Connector, Revocable, RevocationRules, Revocations, Settings};
+
+use crate::fixture::TestPki;
+
+fn chain(certified: &Certified) -> [CertificateDer<'static>; 1] {
+    [CertificateDer::from_pem_slice(certified.certificate.as_bytes()).expect("it is PEM")]
+}
+
+fn is_open(connection: &Revocable<()>) -> bool {
+    connection.revoked().now_or_never().is_none()
+}
+
+/// Returns settings with an empty CRL in the file `crl`.
+fn settings_with_crl(pki: &TestPki) -> Settings {
+    let revoked = Some(pki.write("crl", pki.ca.revoke(&[])));
+    Settings { revoked, ..pki.valid_settings("own") }
+}
+
+#[tokio::test]
+async fn a_crl_closes_the_incoming_and_outgoing_connections_of_its_certificates() {
+    let pki = TestPki::new();
+    let settings = settings_with_crl(&pki);
+    let acceptor = Acceptor::new(&settings, &[]);
+    let connector = Connector::new(&settings, &[]).with_revocations(Some(&Revocations::default()));
+    tokio::spawn(acceptor.monitor_trust());
+    // This one has expired since its handshake.
+    let kept = pki.ca.certify(Subject { is_expired: true, ..Subject::here("kept") });
+    let lost = pki.ca.certify(Subject::here("lost"));
+    let open = |certified: &Certified| {
+        let outgoing = connector.guard((), &chain(certified)).expect("it has revocations");
+        [acceptor.revocations().guard_chain((), &chain(certified)), outgoing]
+    };
+    let (kept_connections, lost_connections) = (open(&kept), open(&lost));
+    pki.write("crl", pki.ca.revoke(&[lost.serial]));
+    for connection in &lost_connections {
+        soon(connection.revoked()).await;
+    }
+    // The files are checked for new connections too, after the earlier ones.
+    for connection in &open(&lost) {
+        soon(connection.revoked()).await;
+    }
+    assert!(kept_connections.iter().all(is_open));
+}
+
+#[tokio::test]
+async fn a_bundle_closes_the_connections_of_a_missing_ca_unless_their_key_is_spared() {
+    let (pki, new_ca) = (TestPki::new(), Authority::new("a new authority"));
+    pki.write("ca.pem", pki.ca.certificate() + &new_ca.certificate());
+    let acceptor = Acceptor::new(&pki.valid_settings("own"), &[]);
+    tokio::spawn(acceptor.monitor_trust());
+    let certificates = [&pki.ca, &pki.ca, &new_ca].map(|ca| chain(&ca.certify(Subject::here("c"))));
+    let mut rules = RevocationRules::default();
+    let spared_certificate = tls::ParsedCertificate::from_der(&certificates[1][0]).unwrap();
+    rules.spared_keys.insert(spared_certificate.public_key());
+    acceptor.revocations().set_rules(rules);
+    let open = |chain: &[_; 1]| acceptor.revocations().guard_chain((), chain);
+    let [old, spared, new] = certificates.each_ref().map(open);
+    pki.write("ca.pem", new_ca.certificate());
+    soon(old.revoked()).await;
+    soon(open(&certificates[0]).revoked()).await;
+    assert!(is_open(&spared) && is_open(&new));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_or_invalid_file_closes_no_connection() {
+    let pki = TestPki::new();
+    let acceptor = Acceptor::new(&settings_with_crl(&pki), &[]);
+    acceptor.config().expect("the files are valid");
+    let certified = pki.ca.certify(Subject::here("client"));
+    let connection = acceptor.revocations().guard_chain((), &chain(&certified));
+    let monitor = || tokio::time::timeout(Duration::from_secs(10), acceptor.monitor_trust());
+    for name in ["crl", "ca.pem"] {
+        pki.write(name, "");
+        monitor().await.expect_err("it never ends");
+        fs::remove_file(pki.path(name)).expect("the file exists");
+        monitor().await.expect_err("it never ends");
+    }
+    assert!(is_open(&connection));
+}
