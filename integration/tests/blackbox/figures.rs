@@ -25,7 +25,7 @@ use tonic::{Response, Status};
 use crate::frames::RawHttp2Client;
 
 /// The identifier of HTTP/2's `SETTINGS_MAX_CONCURRENT_STREAMS`.
-const MAX_CONCURRENT_STREAMS: u16 = 3;
+pub(crate) const MAX_CONCURRENT_STREAMS: u16 = 3;
 
 /// More revisions than fit into the first watch response.
 const REVISIONS: usize = 1_005;

@@ -1,6 +1,7 @@
 //! Tests clients that send too much, send too slowly, or never read. The member's memory must stay
 //! below a bound that follows from its limits, and the member must keep serving other clients.
 
+mod connections;
 mod entries;
 
 use std::fs;

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -61,6 +61,7 @@ struct ConnectionUsage {
     is_evicted: AtomicBool,
     evicted: Notify,
     dismissed: Notify,
+    user: OnceLock<Arc<str>>,
 }
 
 /// Evicts the longest-stalled connections while memory is short. Clones share the same set of
@@ -94,6 +95,22 @@ impl Holder {
     #[must_use]
     pub fn memory(&self) -> &Memory {
         &self.0.memory
+    }
+
+    /// Records the user that has authenticated on the connection. Only the first one counts.
+    pub fn set_user(&self, user: &Arc<str>) {
+        self.0.user.get_or_init(|| Arc::clone(user));
+    }
+
+    /// Returns the first user that has authenticated on the connection.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.0.user.get().map(|user| &**user)
+    }
+
+    /// Closes the connection at once.
+    pub fn evict(&self) {
+        self.0.evict();
     }
 
     /// Requests a graceful shutdown of the connection. Unlike an eviction, it aborts no requests.
@@ -254,6 +271,7 @@ impl Reclaimer {
             is_evicted: AtomicBool::new(false),
             evicted: Notify::new(),
             dismissed: Notify::new(),
+            user: OnceLock::new(),
         });
         self.connections.entries.lock().push((Arc::downgrade(&usage), 0));
         Holder(usage)

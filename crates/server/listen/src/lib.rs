@@ -17,8 +17,8 @@
 //!   closes. The server therefore never closes the connection of a well-behaved client. If a client
 //!   sends too much, flow control applies backpressure. The limits are the constants in `serve.rs`,
 //!   `coalescing.rs` and `requests.rs`. The exception is memory pressure, under which the server
-//!   closes stalled connections and those with the most unread bytes; see
-//!   [`Listeners::with_memory_budget`].
+//!   closes stalled connections, those with the most unread bytes, and those that exceed their
+//!   client's share of the slots; see [`Listeners::with_memory_budget`] and `slots.rs`.
 //! - A connection and all its requests stay on one thread. A busy connection yields to the others
 //!   on that thread.
 //!
@@ -40,6 +40,7 @@ mod handshake;
 mod head_timer;
 mod requests;
 mod serve;
+mod slots;
 mod socket;
 mod startup;
 mod streams;
@@ -52,7 +53,7 @@ pub use serve::{
     BoundSockets, ClientInfo, Keepalive, Listeners, Options, connections_max, for_all_clients,
     log_descriptors_reserved,
 };
-pub use socket::{BindError, IncomingTunnels, PortSharing, Tunnel};
+pub use socket::{BindError, BoundAddresses, IncomingTunnels, PortSharing, Tunnel};
 pub use startup::StartupGate;
 pub use unread::RequestBody;
 pub use workers::ConnectionThreads;

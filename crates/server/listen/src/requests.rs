@@ -9,24 +9,23 @@
 //! streams cannot lock out the others.
 //!
 //! Connections and their requests also count toward the member's memory budget, if there is one.
-//! When they use too much of it, new requests are rejected with `ResourceExhausted`. On a
-//! connection that does not fit in the budget, all requests are rejected except health checks and
-//! lease keep-alives.
+//! When they use too much of it, new requests are rejected with `ResourceExhausted`.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Once};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use budget::{Exhausted, Memory, Purpose};
 use futures_util::future::Either;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue, UPGRADE};
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode, Version};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_service::Service;
 
+use crate::serve::ClientInfo;
 use crate::unread::{RequestBody, UnreadTracker};
 
 /// The default for [`Options::requests_max`](crate::Options::requests_max). It allows several
@@ -43,9 +42,6 @@ const CONNECTION_BYTES: usize = 24 << 10;
 /// Idle connections may use at most a third of the budget's working memory.
 const IDLE_MEMORY_DIVISOR: usize = 3;
 
-/// The maximum number of [`ConnectionSlot::Overflow`] connections. Together they use 6 MiB.
-const OVERFLOW_MAX: usize = 256;
-
 /// The path prefixes that are still served under memory pressure.
 const ESSENTIAL_PATHS: [&str; 7] = [
     "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -61,8 +57,7 @@ const ESSENTIAL_PATHS: [&str; 7] = [
 const REQUEST_BYTES: usize = 6 << 10;
 
 /// Requests are charged to the budget in batches of this many, so that most requests do not update
-/// the budget. Except on overflow connections, the first batch is never rejected for lack of
-/// memory.
+/// the budget. The first batch is never rejected for lack of memory.
 const CHARGE_BATCH: usize = 16;
 
 /// Tracks and limits the connections and in-flight requests of a server.
@@ -72,33 +67,25 @@ pub(crate) struct RequestLimiter {
     count: Arc<AtomicUsize>,
     max: usize,
     memory: Option<Memory>,
-    /// The free connection slots of each kind. A new connection takes the first kind that has one.
-    slots: Vec<(ConnectionSlot, Arc<Semaphore>)>,
-    /// Ensures that the warning about overflow connections is logged only once.
-    warning: Arc<Once>,
+    /// One permit for each further connection whose idle memory is not charged, because the process
+    /// may use it beyond its budget.
+    spare: Arc<Semaphore>,
+    spare_connections: usize,
 }
 
-/// The kind of slot that a connection occupies, which determines how its idle memory is charged.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ConnectionSlot {
-    /// Not charged, because the process may use this memory beyond its budget.
-    Spare,
-    /// Charged to the memory budget.
-    Charged,
-    /// Over budget. The connection stays open briefly. It serves health checks and lease
-    /// keep-alives, and rejects all other requests.
-    Overflow,
-}
-
-/// The slot and the in-flight request count of one connection. Clones share them.
+/// The client and the in-flight request count of one connection. Clones share them.
 #[derive(Clone)]
 pub(crate) struct ConnectionLoad(Arc<ConnectionCounters>);
 
 struct ConnectionCounters {
+    /// The HTTP/2 requests in flight. HTTP/1 requests are not counted.
     in_flight: AtomicUsize,
+    has_had_request: AtomicBool,
+    has_had_http1_request: AtomicBool,
+    /// Set after the TLS handshake.
+    client: OnceLock<ClientInfo>,
     limiter: RequestLimiter,
-    slot: ConnectionSlot,
-    _permit: Option<OwnedSemaphorePermit>,
+    spare_permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A guard that counts one request as in flight until it is dropped.
@@ -106,62 +93,37 @@ pub(crate) struct RequestPermit(ConnectionLoad);
 
 impl RequestLimiter {
     pub(crate) fn new(max: usize) -> Self {
-        Self {
-            count: Arc::default(),
-            max,
-            memory: None,
-            slots: Vec::new(),
-            warning: Arc::new(Once::new()),
-        }
+        let spare = Arc::new(Semaphore::new(0));
+        Self { count: Arc::default(), max, memory: None, spare, spare_connections: 0 }
     }
 
-    /// Also limits connections and requests by `memory`. Idle connections may use `spare_bytes`
-    /// beyond that budget.
+    /// Also limits requests by `memory`. Idle connections may use `spare_bytes` beyond that budget.
     pub(crate) fn with_memory_budget(self, memory: Option<Memory>, spare_bytes: usize) -> Self {
-        let Some(memory) = memory else { return self };
-        let slots = [
-            (ConnectionSlot::Spare, spare_bytes / CONNECTION_BYTES),
-            (
-                ConnectionSlot::Charged,
-                memory.shares().work / IDLE_MEMORY_DIVISOR / CONNECTION_BYTES,
-            ),
-            (ConnectionSlot::Overflow, OVERFLOW_MAX),
-        ];
-        let slots = slots.map(|(slot, count)| (slot, Arc::new(Semaphore::new(count)))).into();
-        Self { memory: Some(memory), slots, ..self }
-    }
-
-    /// Assigns a slot to a new connection. Returns `None` if no slot is free, in which case the
-    /// connection must be closed immediately.
-    pub(crate) fn admit(&self) -> Option<ConnectionLoad> {
-        let Some(memory) = &self.memory else { return Some(self.load_without_slot()) };
-        let (slot, permit) = self
-            .slots
-            .iter()
-            .find_map(|(slot, free)| Some((*slot, Arc::clone(free).try_acquire_owned().ok()?)))?;
-        if slot == ConnectionSlot::Overflow {
-            self.warning.call_once(|| {
-                tracing::warn!(
-                    "memory-limit" = memory.limit(),
-                    "refusing further connections, because the memory limit has no room for them"
-                );
-            });
+        let spare_connections = spare_bytes / CONNECTION_BYTES;
+        Self {
+            memory,
+            spare: Arc::new(Semaphore::new(spare_connections)),
+            spare_connections,
+            ..self
         }
-        Some(self.load_with_slot(slot, Some(permit)))
     }
 
-    /// Returns the counters for a connection that does not occupy a slot.
-    pub(crate) fn load_without_slot(&self) -> ConnectionLoad {
-        self.load_with_slot(ConnectionSlot::Charged, None)
+    /// Returns how many connections fit into memory, or `None` if there is no memory budget.
+    pub(crate) fn connections_max(&self) -> Option<usize> {
+        let idle_bytes_max = self.memory.as_ref()?.shares().work / IDLE_MEMORY_DIVISOR;
+        Some(self.spare_connections + idle_bytes_max / CONNECTION_BYTES)
     }
 
-    fn load_with_slot(
-        &self,
-        slot: ConnectionSlot,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> ConnectionLoad {
-        let (in_flight, limiter) = (AtomicUsize::new(0), self.clone());
-        ConnectionLoad(Arc::new(ConnectionCounters { in_flight, limiter, slot, _permit: permit }))
+    /// Returns the counters for a new connection.
+    pub(crate) fn new_connection(&self) -> ConnectionLoad {
+        ConnectionLoad(Arc::new(ConnectionCounters {
+            in_flight: AtomicUsize::new(0),
+            has_had_request: AtomicBool::new(false),
+            has_had_http1_request: AtomicBool::new(false),
+            client: OnceLock::new(),
+            limiter: self.clone(),
+            spare_permit: Arc::clone(&self.spare).try_acquire_owned().ok(),
+        }))
     }
 }
 
@@ -173,14 +135,34 @@ impl ConnectionLoad {
         RequestPermit(self.clone())
     }
 
-    /// Returns whether the connection is over budget, and must be closed soon.
-    pub(crate) fn is_overflow(&self) -> bool {
-        self.0.slot == ConnectionSlot::Overflow
+    /// Records that a request has arrived, whether or not it is served.
+    pub(crate) fn note_request(&self, version: Version) {
+        self.0.has_had_request.store(true, Ordering::Relaxed);
+        self.0.has_had_http1_request.store(version < Version::HTTP_2, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_had_request(&self) -> bool {
+        self.0.has_had_request.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the connection is known to have no request in flight.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.0.in_flight.load(Ordering::Relaxed) == 0
+            && !self.0.has_had_http1_request.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_client(&self, client: &ClientInfo) {
+        self.0.client.get_or_init(|| client.clone());
+    }
+
+    /// Returns the client, unless the TLS handshake is still in progress.
+    pub(crate) fn client(&self) -> Option<&ClientInfo> {
+        self.0.client.get()
     }
 
     /// Returns the bytes to charge for the connection when it has no requests.
     pub(crate) fn idle_bytes(&self) -> usize {
-        if self.0.slot == ConnectionSlot::Spare { 0 } else { CONNECTION_BYTES }
+        if self.0.spare_permit.is_some() { 0 } else { CONNECTION_BYTES }
     }
 
     /// Returns the bytes to charge for the connection, including its in-flight requests.
@@ -194,10 +176,6 @@ impl ConnectionLoad {
     fn check_memory<T>(&self, request: &Request<T>) -> Option<Exhausted> {
         let (memory, in_flight) =
             (self.0.limiter.memory.as_ref()?, self.0.in_flight.load(Ordering::Relaxed));
-        if self.is_overflow() {
-            let is_served = in_flight <= CHARGE_BATCH && is_essential(request);
-            return (!is_served).then(|| memory.refuse(Purpose::Connection, CONNECTION_BYTES));
-        }
         let bytes_max = memory.shares().work / if in_flight > GUARANTEED_REQUESTS { 3 } else { 2 };
         let is_memory_low =
             in_flight > CHARGE_BATCH && memory.used(Purpose::Connection) > bytes_max;
@@ -254,6 +232,8 @@ where
     }
 
     fn call(&mut self, request: Request<Incoming>) -> Self::Future {
+        self.load.note_request(request.version());
+        let request = RequestBody::wrap(request, self.unread_tracker.clone());
         if self.load.is_over_limit() {
             let mut response = Response::new(B::default());
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
@@ -262,12 +242,12 @@ where
         if let Some(error) = self.load.check_memory(&request) {
             return Either::Left(ready(Ok(exhausted_response(&request, error))));
         }
-        Either::Right(self.service.call(RequestBody::wrap(request, self.unread_tracker.clone())))
+        Either::Right(self.service.call(request))
     }
 }
 
 /// Returns whether a request is a health check or a lease keep-alive. WebSocket upgrades are
-/// excluded, because a WebSocket would outlive the connection's slot.
+/// excluded, because a WebSocket would outlive the request.
 fn is_essential<T>(request: &Request<T>) -> bool {
     ESSENTIAL_PATHS.iter().any(|path| request.uri().path().starts_with(path))
         && !request.headers().contains_key(UPGRADE)
@@ -297,18 +277,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_over_budget_are_rejected_except_for_health_checks() {
+    fn connections_are_charged_once_the_spare_memory_is_used() {
         let limiter = RequestLimiter::new(usize::MAX)
             .with_memory_budget(Some(Memory::new(512 << 20)), CONNECTION_BYTES);
-        let mut loads: Vec<_> = std::iter::from_fn(|| limiter.admit()).collect();
-        assert_eq!((loads[0].bytes(), loads[1].bytes()), (0, CONNECTION_BYTES));
-        assert_eq!(loads.iter().filter(|load| load.is_overflow()).count(), OVERFLOW_MAX);
-        let last = loads.pop().unwrap();
-        let is_rejected =
-            |path: &str| last.check_memory(&Request::get(path).body(()).unwrap()).is_some();
-        assert!(is_rejected("/etcdserverpb.KV/Put") && !is_rejected("/readyz"));
-        loads.clear();
-        assert!(!limiter.admit().unwrap().is_overflow());
+        let loads = [(); 2].map(|()| limiter.new_connection());
+        assert_eq!(loads.each_ref().map(ConnectionLoad::bytes), [0, CONNECTION_BYTES]);
+        drop(loads);
+        assert_eq!(limiter.new_connection().bytes(), 0);
     }
 
     #[test]
@@ -316,7 +291,7 @@ mod tests {
         let memory = Memory::new(512 << 20);
         let limiter = RequestLimiter::new(usize::MAX).with_memory_budget(Some(memory.clone()), 0);
         let counts = [CHARGE_BATCH, GUARANTEED_REQUESTS, GUARANTEED_REQUESTS + 1];
-        let loads = counts.map(|_| limiter.load_without_slot());
+        let loads = counts.map(|_| limiter.new_connection());
         let mut permits = Vec::new();
         for (load, count) in loads.iter().zip(counts) {
             permits.extend((0..count).map(|_| load.start_request()));

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use budget::{Grant, Holder, Memory, Purpose, Reclaimer};
+use futures_util::FutureExt;
+use futures_util::future::{AbortHandle, Abortable};
 use hyper::body::Body;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -34,8 +36,10 @@ use crate::escaping::TargetEscaper;
 use crate::handshake::Handshaker;
 use crate::head_timer::HeadTimer;
 use crate::requests::{LimitedService, REQUESTS_MAX, RequestLimiter};
+use crate::slots::{ConnectionSlots, SlotGuard};
 use crate::socket::{
-    AnyListener, BindError, BoundAddress, ClientStream, IncomingTunnels, PortSharing, TlsMode,
+    AnyListener, BindError, BoundAddress, BoundAddresses, ClientStream, IncomingTunnels,
+    PortSharing, TlsMode,
 };
 use crate::startup::{StartupGate, until_serving};
 use crate::streams::StreamExecutor;
@@ -45,10 +49,6 @@ use crate::workers::{ConnectionThreads, ThreadAssignment};
 
 /// The backoff after a failed `accept`, as when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
-
-/// The lifetime of an *overflow* connection, which is one that does not fit in the memory budget.
-/// This is enough for a health check.
-const OVERFLOW_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The flow-control window of a client stream, in bytes. A large request takes a few round trips,
 /// as it does with grpc-go, whose window starts at 64 KiB and grows.
@@ -168,6 +168,12 @@ impl Options {
             requests_max: REQUESTS_MAX,
         }
     }
+
+    /// Returns the limit on streams that is announced to clients. Like etcd, this server announces
+    /// none by default. `h2` would otherwise remember twice that many streams that it has reset.
+    fn streams_limit(&self) -> Option<u32> {
+        Some(self.streams_max).filter(|max| *max < u32::MAX)
+    }
 }
 
 /// Returns a service factory that gives every client a clone of `service`.
@@ -187,6 +193,7 @@ pub struct BoundSockets {
 pub struct Listeners {
     /// The listeners, each with its TLS mode.
     listeners: Vec<(AnyListener, TlsMode)>,
+    addresses: BoundAddresses,
     memory: Option<Memory>,
     /// The memory that idle connections may use beyond the budget.
     spare_bytes: usize,
@@ -210,6 +217,12 @@ impl BoundSockets {
         Ok(Self { sockets })
     }
 
+    /// Returns the addresses to which the URLs are bound.
+    #[must_use]
+    pub fn addresses(&self) -> BoundAddresses {
+        BoundAddresses::new(&self.sockets)
+    }
+
     /// Removes and returns the UDP sockets, which are for the peer transport.
     #[must_use]
     pub fn take_udp(&mut self) -> Vec<UdpSocket> {
@@ -226,9 +239,10 @@ impl BoundSockets {
     ///
     /// Returns an error if `listen` fails for any of them.
     pub fn listen(self) -> Result<Listeners, BindError> {
+        let addresses = self.addresses();
         let listeners =
             self.sockets.into_iter().map(BoundAddress::listen).collect::<Result<_, _>>()?;
-        Ok(Listeners { listeners, memory: None, spare_bytes: 0, startup_gate: None })
+        Ok(Listeners { listeners, addresses, memory: None, spare_bytes: 0, startup_gate: None })
     }
 }
 
@@ -271,6 +285,12 @@ impl Listeners {
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         self.listeners.first()?.0.tcp_address()
+    }
+
+    /// Returns the addresses to which the URLs are bound.
+    #[must_use]
+    pub fn addresses(&self) -> &BoundAddresses {
+        &self.addresses
     }
 
     /// Accepts a raw connection on the first listener, for an application that does not serve HTTP
@@ -331,15 +351,22 @@ impl Listeners {
         let permits = connections_max(
             DESCRIPTORS_RESERVED + log_descriptors_reserved() + workers.descriptors_max(),
         );
-        let permits = Arc::new(Semaphore::new(permits));
         let reclaimer = self.memory.clone().map(Reclaimer::new);
-        let mut reclaiming = JoinSet::new();
+        let mut background = JoinSet::new();
         if let Some(reclaimer) = reclaimer.clone() {
-            reclaiming.spawn(async move { reclaimer.run().await });
+            background.spawn(async move { reclaimer.run().await });
+        }
+        if let Some(handshaker) = &options.handshaker {
+            background.spawn(handshaker.acceptor.monitor_trust().map(|never| match never {}));
         }
         let workers = Arc::new(workers);
         let limiter = RequestLimiter::new(options.requests_max)
             .with_memory_budget(self.memory, self.spare_bytes);
+        let slots = limiter.connections_max().map(|count| ConnectionSlots::new(count, permits));
+        if let Some(slots) = slots.clone() {
+            background.spawn(slots.run());
+        }
+        let permits = Arc::new(Semaphore::new(permits));
         let serving = self.listeners.into_iter().map(|(listener, tls_mode)| {
             let mut options = options.clone();
             let is_plaintext = tls_mode == TlsMode::Never;
@@ -358,6 +385,7 @@ impl Listeners {
                 permits,
                 limiter,
                 reclaimer,
+                slots: slots.clone(),
                 startup_gate,
             };
             accept_loop.serve(service.clone(), options, stop.clone(), drain_timeout)
@@ -380,6 +408,8 @@ struct AcceptLoop {
     limiter: RequestLimiter,
     /// Evicts stalled connections under memory pressure. `None` if there is no memory budget.
     reclaimer: Option<Reclaimer>,
+    /// `None` if there is no memory budget.
+    slots: Option<ConnectionSlots>,
     startup_gate: Option<StartupGate>,
 }
 
@@ -397,7 +427,6 @@ impl AcceptLoop {
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
         let (graceful, mut connections) = (GracefulShutdown::new(), JoinSet::new());
-        let window_bytes = options.stream_window_bytes;
         loop {
             // Reap finished tasks, because a `JoinSet` keeps them until their results are taken.
             while connections.try_join_next().is_some() {}
@@ -412,13 +441,21 @@ impl AcceptLoop {
                     continue;
                 }
             };
-            let Some(load) = self.limiter.admit() else { continue };
-            let (runtime, is_overflow) = (worker.runtime.clone(), load.is_overflow());
+            let (load, runtime) = (self.limiter.new_connection(), worker.runtime.clone());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
-            let tracker = holder.clone().map(|holder| UnreadTracker::new(holder, window_bytes));
+            let (slot, abort) = match self.slots.as_ref().zip(holder.as_ref()) {
+                Some((slots, holder)) => match slots.admit(&load, holder) {
+                    Some((slot, abort)) => (Some(slot), abort),
+                    None => continue,
+                },
+                None => (None, AbortHandle::new_pair().1),
+            };
+            let tracker = holder.clone().map(|holder| {
+                UnreadTracker::new(holder, options.stream_window_bytes, options.streams_limit())
+            });
             let executor = StreamExecutor::new(load).with_unread_tracker(tracker);
             let (builder, service) = (builder(&options, executor.clone()), service.clone());
-            let _guards = (worker, permit, graceful.watcher());
+            let _guards = (worker, slot, permit, graceful.watcher());
             let connection = ConnectionTask {
                 builder,
                 executor,
@@ -428,23 +465,18 @@ impl AcceptLoop {
                 _guards,
             };
             // Plaintext gets its own future, so that its tasks reserve no space for TLS state.
-            let task = match options.handshaker.clone() {
+            match options.handshaker.clone() {
                 None => {
                     let client = ClientInfo { address: from, ..ClientInfo::default() };
-                    connections.spawn_on(connection.serve(stream, client, service), &runtime)
+                    let serving = connection.serve(stream, client, service);
+                    connections.spawn_on(Abortable::new(serving, abort), &runtime)
                 }
                 Some(handshaker) => {
                     let tls_params = TlsParams { handshaker, tls_mode: self.tls_mode, from };
                     let serving = connection.handshake_and_serve(stream, tls_params, service);
-                    connections.spawn_on(serving, &runtime)
+                    connections.spawn_on(Abortable::new(serving, abort), &runtime)
                 }
             };
-            if is_overflow {
-                connections.spawn(async move {
-                    time::sleep(OVERFLOW_LIFETIME).await;
-                    task.abort();
-                });
-            }
         }
         let Self { listener, workers, .. } = self;
         // Close the listener first, so that new connections are refused and clients fail over.
@@ -491,9 +523,9 @@ struct ConnectionTask {
     stop: watch::Receiver<bool>,
     holder: Option<Holder>,
     startup_gate: Option<StartupGate>,
-    /// The connection's thread assignment, its permit, and the token that a graceful shutdown waits
-    /// for. All are released when the connection closes.
-    _guards: (ThreadAssignment, OwnedSemaphorePermit, Watcher),
+    /// The connection's thread assignment, its slot, its permit, and the token that a graceful
+    /// shutdown waits for. All are released when the connection closes.
+    _guards: (ThreadAssignment, Option<SlotGuard>, OwnedSemaphorePermit, Watcher),
 }
 
 /// The inputs to the TLS handshake of a new connection.
@@ -550,6 +582,7 @@ impl ConnectionTask {
     {
         let Self { mut builder, executor, stop, holder, startup_gate, _guards } = self;
         let Some(stream) = until_serving(startup_gate, stream).await else { return };
+        executor.load().set_client(&client);
         let service = service(client, holder.clone());
         let socket = CoalescingSocket::new(stream).reporting_to(holder.clone());
         builder.http1().timer(HeadTimer::new(socket.clone()));
@@ -610,7 +643,7 @@ fn builder(options: &Options, executor: StreamExecutor) -> auto::Builder<StreamE
         .timer(TokioTimer::new())
         // etcd does not send this header.
         .auto_date_header(false)
-        .max_concurrent_streams(options.streams_max)
+        .max_concurrent_streams(options.streams_limit())
         .max_frame_size(is_for_peers.then_some(PEER_FRAME_BYTES_MAX))
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(CANCELED_REQUESTS_MAX)

@@ -5,6 +5,7 @@
 //! same clients as with etcd. If a host name has an IPv4 address, that address is used. A wildcard
 //! address accepts both IPv4 and IPv6.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::future::pending;
 use std::io::{self, IoSlice};
@@ -83,6 +84,31 @@ enum BoundSocket {
     Unix(UnixSocket, SocketFile),
     /// One socket, or one for each address family.
     Udp(Vec<UdpSocket>),
+}
+
+/// The addresses to which the URLs of a server are bound, keyed by their [`address`].
+#[derive(Clone, Debug, Default)]
+pub struct BoundAddresses(BTreeMap<String, SocketAddr>);
+
+impl BoundAddresses {
+    pub(crate) fn new(sockets: &[BoundAddress]) -> Self {
+        let bound = sockets.iter().filter_map(|socket| {
+            let local = match &socket.kind {
+                BoundSocket::Tcp(tcp) => tcp.local_addr(),
+                BoundSocket::Udp(udp) => udp.first()?.local_addr(),
+                BoundSocket::Unix(..) => return None,
+            };
+            Some((socket.address.clone(), local.ok()?))
+        });
+        Self(bound.collect())
+    }
+
+    /// Returns the IP address and port of a URL's socket, or else the URL's own address. As in
+    /// etcd's log, a host name is resolved, and port 0 is replaced by the one that the OS chose.
+    #[must_use]
+    pub fn of(&self, url: &Url) -> String {
+        self.0.get(&address(url)).map_or_else(|| url.address(), SocketAddr::to_string)
+    }
 }
 
 /// The error for an address that cannot be bound or listened on.

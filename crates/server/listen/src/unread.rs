@@ -1,5 +1,5 @@
-//! Estimates the memory that `hyper` holds for a connection: request headers, and body bytes that
-//! have been received but not yet read by their request.
+//! Estimates the memory that `hyper` holds for a connection: request headers, reset streams, and
+//! body bytes that have been received but not yet read by their request.
 //!
 //! `hyper` does not report this. Instead, [`MeteredReader`] counts the bytes that `hyper` reads
 //! from the socket, and [`RequestBody`] counts the bytes that requests consume. The difference also
@@ -21,10 +21,13 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::{Request, Version};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::Instant;
 
 use self::frames::{FRAME_OVERHEAD_BYTES, FrameTracker, HEADER_OVERHEAD_BYTES};
+use self::resets::ResetStreams;
 
 pub(crate) mod frames;
+mod resets;
 
 /// This many unread bytes per connection, and header bytes per request, are covered by the fixed
 /// charges for connections and requests. Ordinary requests therefore do not update the memory
@@ -44,6 +47,7 @@ pub(crate) struct UnreadTracker {
     /// The flow-control window of a stream.
     window_bytes: usize,
     received: Mutex<FrameTracker>,
+    resets: Mutex<ResetStreams>,
     /// The payload bytes and the number of frames that bodies have yielded since the last report.
     consumed_bytes: AtomicUsize,
     consumed_frames: AtomicUsize,
@@ -72,6 +76,7 @@ pub(crate) struct MeteredReader<S> {
 #[derive(Debug)]
 pub struct RequestBody {
     body: Incoming,
+    is_http2: bool,
     /// `None` after the end of the body.
     unread_tracker: Option<Arc<UnreadTracker>>,
     /// Created the first time that the body has to wait for the client. Most bodies never have to.
@@ -88,11 +93,12 @@ struct BodyWaker {
 }
 
 impl UnreadTracker {
-    pub(crate) fn new(holder: Holder, window_bytes: u32) -> Self {
+    pub(crate) fn new(holder: Holder, window_bytes: u32, streams_limit: Option<u32>) -> Self {
         Self {
             holder,
             window_bytes: window_bytes as usize,
             received: Mutex::default(),
+            resets: Mutex::new(ResetStreams::new(streams_limit)),
             consumed_bytes: AtomicUsize::new(0),
             consumed_frames: AtomicUsize::new(0),
             http1_request_started: AtomicBool::new(false),
@@ -134,6 +140,7 @@ impl UnreadTracker {
         }
         let bytes = received.bytes.saturating_sub(queued_bytes)
             + received.overhead
+            + self.resets.lock().bytes()
             + received.unfinished_header_bytes()
             + self.latest_head_bytes.load(Relaxed)
             + self.in_flight_head_bytes.load(Relaxed);
@@ -202,7 +209,8 @@ impl RequestBody {
         if let Some(unread_tracker) = &unread_tracker {
             unread_tracker.start_request(&request);
         }
-        request.map(|body| Self { body, unread_tracker, body_waker: None })
+        let is_http2 = request.version() == Version::HTTP_2;
+        request.map(|body| Self { body, is_http2, unread_tracker, body_waker: None })
     }
 
     /// Stops tracking the body. This is called at the end of the body, and not only on drop,
@@ -226,7 +234,7 @@ impl Body for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let this = self.get_mut();
-        let Self { body, unread_tracker, body_waker } = &mut *this;
+        let Self { body, unread_tracker, body_waker, .. } = &mut *this;
         let mut polled = Pin::new(&mut *body).poll_frame(context);
         let Some(unread_tracker) = unread_tracker.as_ref() else { return polled };
         if polled.is_pending() {
@@ -268,8 +276,25 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
+        if let Some(unread_tracker) = self.unread_tracker.as_ref().filter(|_| self.is_http2)
+            && is_still_arriving(&mut self.body)
+        {
+            unread_tracker.resets.lock().record(Instant::now());
+        }
         self.end();
     }
+}
+
+/// Discards what has arrived of an HTTP/2 body, and returns whether the client is still sending.
+fn is_still_arriving(body: &mut Incoming) -> bool {
+    while !body.is_end_stream() {
+        match Pin::new(&mut *body).poll_frame(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Some(Ok(_))) => {}
+            Poll::Ready(_) => break,
+            Poll::Pending => return true,
+        }
+    }
+    false
 }
 
 impl BodyWaker {
@@ -309,7 +334,11 @@ mod tests {
     const WINDOW_BYTES: u32 = 256 << 10;
 
     fn unread_tracker() -> Arc<UnreadTracker> {
-        Arc::new(UnreadTracker::new(Reclaimer::new(Memory::new(512 << 20)).holder(), WINDOW_BYTES))
+        Arc::new(UnreadTracker::new(
+            Reclaimer::new(Memory::new(512 << 20)).holder(),
+            WINDOW_BYTES,
+            None,
+        ))
     }
 
     #[test]

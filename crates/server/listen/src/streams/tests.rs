@@ -10,7 +10,7 @@ use super::StreamExecutor;
 use crate::requests::RequestLimiter;
 
 fn streams() -> StreamExecutor {
-    StreamExecutor::new(RequestLimiter::new(usize::MAX).load_without_slot())
+    StreamExecutor::new(RequestLimiter::new(usize::MAX).new_connection())
 }
 
 #[tokio::test]

@@ -198,6 +198,24 @@ async fn unread_request_bytes_count_toward_the_budget() {
 }
 
 #[tokio::test]
+async fn reset_streams_count_toward_the_budget_up_to_a_limit() {
+    const CALLS: u32 = 10_000;
+    let memory = Memory::new(512 << 20);
+    let (address, _stop) = serve_with_budget(Router::new(), &memory).await;
+    let mut client = RawH2Client::connect(address).await;
+    let mut streams = (1..).step_by(2);
+    for (flags, expected_mib) in [(END_HEADERS | END_STREAM, 0), (END_HEADERS, 4)] {
+        for _ in 0..CALLS / 100 {
+            let calls =
+                streams.by_ref().take(100).flat_map(|id| frame(HEADERS, flags, id, REQUEST));
+            client.write(&Vec::from_iter(calls)).await;
+            client.ping().await;
+        }
+        assert_eq!(memory.used(Purpose::Connection) >> 20, expected_mib);
+    }
+}
+
+#[tokio::test]
 async fn a_long_body_does_not_enlarge_the_buffer_of_an_http1_connection() {
     let measure = async |body: Body| {
         let chunks = body.into_data_stream().map_ok(|chunk| chunk.len());

@@ -89,6 +89,19 @@ async fn responses_arrive_complete_over_tls() {
 }
 
 #[tokio::test]
+async fn an_open_connection_is_closed_when_the_ca_file_drops_its_ca() {
+    let fixture = start_on_tcp_port().await;
+    let connected = fixture.connector.connect("127.0.0.1", fixture.address().port()).await;
+    let mut stream = connected.expect("the TLS handshake succeeds");
+    stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("the write succeeds");
+    assert_eq!(stream.read_u8().await.expect("the client is served"), b'H');
+    let bundle = fixture.settings.trusted.as_ref().expect("the server has a CA file");
+    std::fs::write(bundle, Authority::new("another").certificate()).expect("it is writable");
+    harness::soon(stream.read_to_end(&mut Vec::new())).await.expect_err("the server hangs up");
+    fixture.shut_down().await;
+}
+
+#[tokio::test]
 async fn silent_clients_delay_neither_other_clients_nor_shutdown() {
     // All tasks run on this thread, so that the test controls their clock.
     let fixture =
