@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use gateway::{Gateway, error_response};
 use grpc::Grpc;
-use port::{FrontEnd, JSON, drain_body, not_found, redirect, text_response};
+use port::{FrontEnd, JSON, not_found, redirect, text_response};
 use serde::de::DeserializeOwned;
 use services::{Caller, Connection, PayloadKind, Status, Unsent, async_trait};
 
@@ -49,6 +49,10 @@ impl FrontEnd for Console {
         false
     }
 
+    fn checks_origins(&self) -> bool {
+        true
+    }
+
     async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         let mut response = self.route(connection, request).await;
         response.headers_mut().extend(SECURITY_HEADERS);
@@ -77,7 +81,6 @@ impl Console {
             guard_result = self.guard.check_call(&request);
         }
         if let Err(status) = guard_result {
-            drain_body(request).await;
             return error_response(&status);
         }
         let outcome = match (path.as_deref(), call_name) {
@@ -160,7 +163,6 @@ async fn serve_asset(path: &str, request: Request<Body>) -> Response {
         return not_found(request).await;
     };
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        drain_body(request).await;
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
     }
     ([(header::CONTENT_TYPE, content_type)], content).into_response()

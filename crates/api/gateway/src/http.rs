@@ -10,7 +10,7 @@ use budget::Purpose;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use grpc::Grpc;
-use port::{FrontEnd, JSON, drain_body, redirect, text_response};
+use port::{FrontEnd, JSON, redirect, text_response};
 use services::{Connection, ConnectionBudget, RequestGrant, async_trait};
 use tonic::{Code, Status};
 
@@ -83,8 +83,9 @@ impl Gateway {
         Self { grpc, certificate_use: CertificateUse::Ignored }
     }
 
-    /// Makes the gateway authenticate clients by their certificates. Its port must [reject
-    /// cross-origin requests](port::HttpAccessPolicy::refuses_other_origins).
+    /// Makes the gateway authenticate clients by their certificates. Its port must not allow all
+    /// [origins](port::HttpAccessPolicy::origins), because a browser presents its certificate on
+    /// behalf of any web page.
     #[must_use]
     pub fn with_certificate_logins(self) -> Self {
         Self { certificate_use: CertificateUse::Login, ..self }
@@ -101,18 +102,11 @@ impl Gateway {
         connection: &Arc<Connection>,
         request: Request<Body>,
     ) -> Result<Response, Status> {
-        let parsed =
-            method_for_path(request.uri().path()).and_then(|method| match *request.method() {
-                Verb::POST => Ok((method, Deadline::from_headers(request.headers())?)),
-                _ => Err(Status::unimplemented("Method Not Allowed")),
-            });
-        let (method, deadline) = match parsed {
-            Ok(parsed) => parsed,
-            Err(status) => {
-                drain_body(request).await;
-                return Err(status);
-            }
-        };
+        let method = method_for_path(request.uri().path())?;
+        if request.method() != Verb::POST {
+            return Err(Status::unimplemented("Method Not Allowed"));
+        }
+        let deadline = Deadline::from_headers(request.headers())?;
         let descriptor = json::method_descriptor(method);
         let bytes_max = text_bytes_max(&self.grpc);
         let (head, body) = request.into_parts();

@@ -4,7 +4,7 @@
 //! ```text
 //!   request ──► Port ─┬─ a gRPC call of etcd's API ───────────────► GrpcFrontEnd
 //!                     ├─ another gRPC call ───────────────────────► routers
-//!                     └─ host check, CORS, redirects ─┬─ its path ► a FrontEnd
+//!                     └─ host and origin, redirects ──┬─ its path ► a FrontEnd
 //!                                                     └───────────► routers, or 404
 //! ```
 //!
@@ -26,6 +26,7 @@
 
 mod access;
 mod blocking;
+mod draining;
 mod grpc_go;
 mod options;
 mod redirect;
@@ -36,9 +37,10 @@ mod timeout;
 
 pub use self::access::{AllowList, HttpAccessPolicy, authority, is_same_origin};
 pub use self::blocking::offload_if_large;
+pub use self::draining::drain_body;
 pub use self::grpc_go::CODE_NAMES;
 pub use self::options::{Hooks, MetricsLevel, Options};
-pub use self::redirect::{drain_body, redirect};
+pub use self::redirect::redirect;
 pub use self::responses::{JSON, QueryString, TEXT, get_only, not_found, text_response};
 pub use self::service::{FrontEnd, GrpcFrontEnd, NoGrpc, Port, ResponseFuture, ServedRequests};
 pub use self::status::{reencode_status, status_response};

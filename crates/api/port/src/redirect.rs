@@ -1,13 +1,11 @@
 //! Redirects requests whose paths contain empty, `.` or `..` segments, as Go's router does. For
 //! example, a client sends `//health` if its base URL ends with a slash.
 
-use axum::body::to_bytes;
 use axum::extract::Request;
-use axum::http::{Method, StatusCode, Version, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-/// The maximum number of bytes to drain from an unused request body, as in Go.
-const DRAINED_BYTES_MAX: usize = 256 << 10;
+use crate::draining::drain_body;
 
 /// Returns the normalized form of `path`, or `None` if it is already normalized.
 pub(crate) fn normalized_path(path: &str) -> Option<String> {
@@ -43,15 +41,4 @@ pub async fn redirect(request: Request, path: &str) -> Response {
         format!("<a href=\"{link}\">Temporary Redirect</a>.\n\n"),
     )
         .into_response()
-}
-
-/// Reads and discards the body of a rejected request. Otherwise `hyper` would close an HTTP/1.1
-/// connection that the client may already be reusing, or reset an HTTP/2 stream, which curl reports
-/// as an error.
-pub async fn drain_body(request: Request) {
-    if request.version() >= Version::HTTP_11
-        && let Err(error) = to_bytes(request.into_body(), DRAINED_BYTES_MAX).await
-    {
-        tracing::debug!("error" = %error, "failed to skip the body of a refused request");
-    }
 }

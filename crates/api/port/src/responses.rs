@@ -7,8 +7,9 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 
+use crate::draining::drain_body;
 use crate::grpc_go::{is_grpc, unknown_method};
-use crate::redirect::{drain_body, normalized_path, redirect};
+use crate::redirect::{normalized_path, redirect};
 use crate::status::status_response;
 
 /// The content type of a plain-text response.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, HttpBody};
-use axum::http::{Method as Verb, Request, Response, StatusCode, header};
+use axum::http::{Method as Verb, Request, Response, StatusCode, Version, header};
 use axum::response::IntoResponse;
 use axum::{BoxError, Router};
 use bytes::Bytes;
@@ -18,9 +18,10 @@ use proto::{Method, OwnMethod};
 use services::{Connection, async_trait};
 use tower_service::Service;
 
-use crate::access::HttpAccessPolicy;
+use crate::access::{HttpAccessPolicy, origin_rejection};
+use crate::draining::serve_and_drain;
 use crate::grpc_go::{GRPC_CONTENT_TYPE, is_grpc, unknown_method};
-use crate::redirect::{drain_body, normalized_path, redirect};
+use crate::redirect::{normalized_path, redirect};
 use crate::responses::{not_found, unknown_path};
 use crate::status::status_response;
 
@@ -108,7 +109,14 @@ pub trait FrontEnd: Send + Sync {
         true
     }
 
-    /// Serves a request for one of this front end's paths.
+    /// Returns whether this front end itself refuses the pages of all other origins, so that the
+    /// port need not check the origin.
+    fn checks_origins(&self) -> bool {
+        false
+    }
+
+    /// Serves a request for one of this front end's paths. The port discards what is left of the
+    /// request's body.
     async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body>;
 }
 
@@ -137,7 +145,8 @@ impl<C: GrpcFrontEnd> Port<C> {
         self
     }
 
-    /// Adds HTTP endpoints, or gRPC services that etcd does not have.
+    /// Adds HTTP endpoints, or gRPC services that etcd does not have. A request for an endpoint has
+    /// its `Arc<Connection>` as an extension.
     ///
     /// # Panics
     ///
@@ -202,7 +211,11 @@ impl<C: GrpcFrontEnd> Port<C> {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let is_grpc_call = kind == ServedRequests::Grpc;
+        // Browsers use HTTP/2 only with TLS, so a call that gets past CORS by DNS rebinding arrives
+        // over HTTP/1. It is refused like any other request of that page.
+        let is_grpc_call = kind == ServedRequests::Grpc
+            && (request.version() >= Version::HTTP_2
+                || !self.routes.access.refuses_origin(&request));
         let is_served = self.served == ServedRequests::All || self.served == kind;
         if is_served
             && is_grpc_call
@@ -226,7 +239,7 @@ impl<C: GrpcFrontEnd> Port<C> {
                 response.headers_mut().remove(header::CONTENT_LENGTH);
                 response
             } else {
-                routes.serve_http(&connection, request).await
+                serve_and_drain(request, |request| routes.serve_http(&connection, request)).await
             };
             Ok(response.map(<C::Body as From<Body>>::from))
         })
@@ -238,24 +251,28 @@ impl<C: GrpcFrontEnd> PortRoutes<C> {
     async fn serve_http(
         &self,
         connection: &Arc<Connection>,
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> Response<Body> {
-        if let Some(rejection) = self.access.rejection(connection, &request) {
-            drain_body(request).await;
+        if let Some(rejection) = self.access.host_rejection(connection, &request) {
             return rejection;
         }
-        let cors = self.access.cors_headers(request.headers());
         let front_end = self.front_end(request.uri().path());
+        if !front_end.is_some_and(|front_end| front_end.checks_origins())
+            && self.access.refuses_origin(&request)
+        {
+            return origin_rejection();
+        }
+        let cors = self.access.cors_headers(request.headers());
         let mut response = if request.method() == Verb::OPTIONS {
             // This is a CORS preflight request, which needs only the headers added below. As in
             // etcd, the path is ignored.
-            drain_body(request).await;
             StatusCode::OK.into_response()
         } else if let Some(path) = normalized_path(request.uri().path()) {
             redirect(request, &path).await
         } else if let Some(front_end) = front_end {
             front_end.serve(connection, request).await
         } else {
+            request.extensions_mut().insert(Arc::clone(connection));
             self.serve_with_router(request).await
         };
         if front_end.is_none_or(|front_end| front_end.allows_other_origins()) {
@@ -315,8 +332,23 @@ mod tests {
         for (path, code) in [("/tea/pot", 418), ("/page", 200), ("/tea//pot", 307), ("/x", 404)] {
             let response = send_request(path, ("host", "a.example"));
             assert_eq!(response.status(), code, "{path}");
-            assert_eq!(response.headers()["access-control-allow-origin"], "*");
+            assert!(!response.headers().contains_key("access-control-allow-origin"));
             assert_eq!(send_request(path, ("host", "b.example")).status(), 421, "{path}");
+        }
+    }
+
+    #[test]
+    fn other_origins_reach_no_front_end_router_or_grpc_service() {
+        let mut port = Port::new(NoGrpc, HttpAccessPolicy::default()).with_front_end(Teapot);
+        for (path, content_type) in [
+            ("/tea/pot", "text/plain"),
+            ("/x", "text/plain"),
+            (Method::KvPut.path(), "application/grpc"),
+        ] {
+            let request = Request::post(path).header("content-type", content_type);
+            let request = request.header("origin", "https://page.example").body(Body::empty());
+            let Ok(response) = port.call(request.unwrap()).now_or_never().unwrap();
+            assert_eq!(response.status(), StatusCode::FORBIDDEN, "{path}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Method as Verb, Request, StatusCode, header};
 use axum::response::Response;
-use port::{FrontEnd, Options, drain_body, not_found, text_response};
+use port::{FrontEnd, Options, not_found, text_response};
 use services::v2::Store;
 use services::{Connection, PayloadKind, Services, async_trait};
 
@@ -54,12 +54,10 @@ impl FrontEnd for V2 {
 
     async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         let Ok(path) = percent_unescape(request.uri().path().as_bytes()) else {
-            drain_body(request).await;
             return text_response(StatusCode::BAD_REQUEST, "400 Bad Request".to_owned());
         };
         let Some(route) = V2Route::parse(&path) else { return not_found(request).await };
         if !route.allowed_methods().split(',').any(|verb| verb == request.method().as_str()) {
-            drain_body(request).await;
             let mut response = method_not_allowed();
             response
                 .headers_mut()
