@@ -127,6 +127,8 @@ unnamed_errors! {
     txn_response_missing =>
         Unknown "etcdd: the writes of the transaction were executed, but there is no answer: a \
                  range has an invalid revision or lacks a permission, or the answer is too large",
+    watch_needs_login =>
+        Unavailable "etcdserver: authentication was enabled: resume the watch with a login",
     wrong_etcd_version => InvalidArgument "etcdd: the version of etcd must look like 3.6",
     wrong_hash_argument => InvalidArgument "etcdd: expected the id of a member and a revision",
     wrong_limit_argument => InvalidArgument "etcdd: expected an encoded change of limits",

@@ -72,7 +72,7 @@ mod service;
 mod shared;
 mod telemetry;
 
-pub use crate::http::metrics_endpoint::{BuildInfo, FeatureGate};
+pub use crate::http::metrics_endpoint::{BuildInfo, FeatureGate, TenantMetrics};
 pub use audit::{AuditFilter, AuditLog, AuditQueue};
 pub use calls::{RequiredPermission, required_permission};
 pub use error::from_host_error as status_of;

@@ -25,7 +25,7 @@ use tonic::Status;
 use crate::admission::gate;
 use crate::audit::AuditLog;
 use crate::calls::{CallOrigin, RpcTable, unavailable_reason};
-use crate::http::metrics_endpoint::{BuildInfo, HttpState, metrics_text};
+use crate::http::metrics_endpoint::{BuildInfo, HttpState, TenantMetrics, metrics_text};
 use crate::http::raft_status::raft_status;
 use crate::http::routes;
 use crate::service::cluster::ClusterService;
@@ -79,7 +79,7 @@ impl Api {
         let (build_info, extra_metrics, renewal_permits, extensions, times) = Default::default();
         let http = HttpState {
             shared,
-            hides_tenants: false,
+            tenant_metrics: TenantMetrics::default(),
             startup_status: None,
             build_info,
             extra_metrics,
@@ -161,10 +161,10 @@ impl Api {
         self.with_metrics(move |page| log.add_metrics(page))
     }
 
-    /// Omits user names and key prefixes from the metrics.
+    /// Sets who sees the metrics that name users and key prefixes.
     #[must_use]
-    pub fn without_tenant_metrics(mut self) -> Self {
-        self.http.hides_tenants = true;
+    pub fn with_tenant_metrics(mut self, audience: TenantMetrics) -> Self {
+        self.http.tenant_metrics = audience;
         self
     }
 
@@ -238,9 +238,9 @@ impl Api {
         routes::peer_router(self.http.shared.clone())
     }
 
-    /// Renders the body of `/metrics`.
+    /// Renders the body of `/metrics` for a client without a login.
     pub async fn metrics_text(&self) -> String {
-        metrics_text(&self.http).await
+        metrics_text(&self.http, "").await
     }
 
     /// Returns the value of `raft.status` in `/debug/vars`, or `null` if the node does not respond.

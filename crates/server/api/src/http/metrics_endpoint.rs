@@ -4,12 +4,14 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use metrics::{Page, add_process_metrics};
 use port::text_response;
+use services::{Caller, Connection};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
@@ -25,13 +27,24 @@ const PROMETHEUS_CONTENT_TYPE: HeaderValue =
 #[derive(Clone)]
 pub(crate) struct HttpState {
     pub(crate) shared: ApiContext,
-    /// Whether the metrics omit user names and key prefixes.
-    pub(crate) hides_tenants: bool,
+    pub(crate) tenant_metrics: TenantMetrics,
     /// While the member is starting, a description of the step that it is waiting for.
     pub(crate) startup_status: Option<watch::Receiver<Option<String>>>,
     pub(crate) build_info: Arc<BuildInfo>,
     /// Sources of additional metrics, such as the front ends.
     pub(crate) extra_metrics: Arc<Vec<MetricsSource>>,
+}
+
+/// Who sees the metrics that name users and key prefixes. Others get only the totals of rejections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TenantMetrics {
+    /// Users with the `root` role, or everyone while authentication is disabled.
+    #[default]
+    ForRoot,
+    /// Nobody.
+    Hidden,
+    /// Everyone.
+    Public,
 }
 
 /// A callback that adds metrics to the `/metrics` response.
@@ -81,8 +94,9 @@ impl Drop for ScrapeGuard<'_> {
     }
 }
 
-/// Renders all metrics of the member, the API and the process.
-pub(crate) async fn metrics_text(state: &HttpState) -> String {
+/// Renders all metrics of the member, the API and the process, as `user` may see them. `user` is
+/// empty without a login.
+pub(crate) async fn metrics_text(state: &HttpState, user: &str) -> String {
     let shared = &state.shared;
     shared.metrics.scrapes_in_flight.add(1);
     let scrape = ScrapeGuard(&shared.metrics);
@@ -96,9 +110,12 @@ pub(crate) async fn metrics_text(state: &HttpState) -> String {
     state.extra_metrics.iter().for_each(|add_metrics| add_metrics(&mut page));
     shared.metrics.add_metrics(&mut page);
     let limits = shared.handle.published().limits().list();
-    match state.hides_tenants {
-        true => shared.tenants.add_total_metrics(&limits, &mut page),
-        false => shared.tenants.add_metrics(&limits, &mut page),
+    let is_root = shared.handle.peek(|published| published.auth.check_root(user).is_ok());
+    match (state.tenant_metrics, is_root) {
+        (TenantMetrics::Public, _) | (TenantMetrics::ForRoot, true) => {
+            shared.tenants.add_metrics(&limits, &mut page);
+        }
+        _ => shared.tenants.add_total_metrics(&limits, &mut page),
     }
     state.build_info.add_metrics(&mut page);
     add_process_metrics(&mut page);
@@ -107,8 +124,11 @@ pub(crate) async fn metrics_text(state: &HttpState) -> String {
     page.finish()
 }
 
-pub(crate) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) -> Response {
-    let text = metrics_text(&state).await;
+pub(crate) async fn metrics(State(state): State<HttpState>, head: Parts) -> Response {
+    let Parts { headers, extensions, .. } = head;
+    let connection = extensions.get::<Arc<Connection>>().cloned().unwrap_or_default();
+    let user = state.shared.identify_without_waiting(&Caller::new(&connection, &headers));
+    let text = metrics_text(&state, user.as_deref().unwrap_or_default()).await;
     let format = [(header::CONTENT_TYPE, PROMETHEUS_CONTENT_TYPE)];
     if !prefers_gzip(&headers) {
         return (format, text).into_response();

@@ -48,9 +48,9 @@ impl InspectService {
         let measure = move |state: &Published| {
             let UsageRequest { key, range_end, .. } = &request;
             let permitted = state.auth.check(identity.caller(), Access::Read, key, range_end);
-            match permitted.map_err(Into::into).and(identity.check_read(state)) {
+            match permitted {
                 Ok(()) => read::usage(state, &request),
-                Err(refusal) => Ok(Err(refusal)),
+                Err(refusal) => Ok(Err(refusal.into())),
             }
         };
         let mut response = match tracked_state {

@@ -364,7 +364,7 @@ impl KvService {
         let flow = self.shared.queues.flow(caller, identity.user());
         let read = move |state: &Published, read_budget: ReadBudget| {
             let permitted = permit::txn(state, identity.caller(), &request)?;
-            if let Err(refusal) = permitted.and(identity.check_read(state)) {
+            if let Err(refusal) = permitted {
                 return Ok(Err(refusal));
             }
             // Once the read budget has reached the response size limit, a retry with a larger
@@ -461,7 +461,7 @@ fn check_range_permission(
     identity: &UserIdentity,
     request: &RangeRequest,
 ) -> Result<(), Refusal> {
-    permit::range(state, identity.caller(), request).and(identity.check_read(state))
+    permit::range(state, identity.caller(), request)
 }
 
 /// Returns whether a transaction's writes are applied even if one of its ranges fails, as in etcd

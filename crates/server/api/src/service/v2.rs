@@ -56,6 +56,8 @@ struct V2Session {
     store: Arc<V2StoreState>,
     caller: Caller,
     permissions: V2Permissions,
+    /// The v2 user that has logged in, or an empty string.
+    v2_user: String,
 }
 
 impl MemberV2Store {
@@ -95,6 +97,7 @@ impl Store for MemberV2Store {
         let session = permissions.map(|permissions| V2Session {
             store: Arc::clone(&self.0),
             caller: caller.clone(),
+            v2_user: if permissions.v3_user().is_empty() { &login.user } else { "" }.to_owned(),
             permissions,
         });
         match &self.0.shared.audit_log {
@@ -165,10 +168,8 @@ impl Session for V2Session {
         if !self.store.shared.policy().has_v2_history {
             return Err(error::forbidden_in_mixed_cluster(Forbidden::V2Api).into());
         }
-        self.store
-            .watchers
-            .open_watch(&self.caller, self.permissions.v3_user(), query, wait_index)
-            .await
+        let users = (self.permissions.v3_user(), self.v2_user.as_str());
+        self.store.watchers.open_watch(&self.caller, users, query, wait_index).await
     }
 
     async fn statistics(&self) -> Result<Statistics, Failure> {

@@ -11,30 +11,35 @@
 //!   resume its watchers from that revision on another stream.
 
 mod encode;
+mod permissions;
 pub(crate) mod reservations;
+mod retention;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, ready};
+use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
 use host::WatchStream;
 use prost::Message;
 use proto::Method;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use proto::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
 use scheduler::fair::ClientFlow;
+use services::refusal::NO_WATCHER;
 use services::{Caller, Messages, PayloadKind, Unsent, WatchPiece};
 use state::Published;
-use state::auth::Access;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use units::{Revision, injected_bug};
-use watch::{Create, Filters, PendingResponse, StreamItem, WatchId};
+use watch::{Body, Create, Filters, PendingResponse, StreamItem, WatchId};
 
 use self::encode::{EncodeLimits, WatchEncoder};
+use self::permissions::{WatchedRange, WatcherPermissions};
 use self::reservations::WatcherReservations;
 use crate::error;
 use crate::service::poll_on_wake::PollOnWake;
@@ -75,6 +80,10 @@ const YIELD_AFTER_TIME: Duration = Duration::from_millis(2);
 /// stalled disk can block the hub.
 const RESUME_POINT_WAIT: Duration = Duration::from_millis(500);
 
+/// How long events wait for their revision to be published. That takes microseconds, but it never
+/// happens if a repair has replaced the history meanwhile.
+const PUBLICATION_WAIT: Duration = Duration::from_millis(500);
+
 /// Handles the RPC of the `Watch` service.
 pub(crate) struct WatchService {
     pub(crate) shared: ApiContext,
@@ -110,6 +119,9 @@ impl WatchService {
             hub_stream: self.shared.handle.watch().map_err(error::from_host_error)?,
             watchers: StreamWatchers::new(&self.shared.activity, &caller.connection),
             reservations: WatcherReservations::default(),
+            permissions: WatcherPermissions::default(),
+            auth_changes: PollOnWake::new(self.shared.terminator.auth_changes()),
+            retention: None,
             has_requested_watcher: false,
             unconfirmed_requests: 0,
             bytes_since_yield: 0,
@@ -135,8 +147,7 @@ impl WatchService {
     }
 }
 
-/// Checks that the caller may read the keys that it wants to watch, and returns its identity. As in
-/// etcd, the watcher survives if the permission is revoked later.
+/// Checks that the caller may read the keys that it wants to watch, and returns its identity.
 async fn authorize_watcher(
     shared: &ApiContext,
     caller: &Caller,
@@ -147,11 +158,7 @@ async fn authorize_watcher(
         return Ok(UserIdentity::default());
     }
     let identity = shared.identify(caller).await?;
-    // An empty key stands for the lowest possible key.
-    let key = if request.key.is_empty() { &[0][..] } else { &request.key };
-    let auth = &shared.handle.published().auth;
-    let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
-    permitted.map_err(|refusal| error::from_refusal(refusal.into()))?;
+    WatchedRange::of(request).check(&shared.handle.published().auth, identity.caller())?;
     Ok(identity)
 }
 
@@ -171,6 +178,11 @@ struct WatchSession {
     closing_status: Option<Status>,
     watchers: StreamWatchers,
     reservations: WatcherReservations,
+    permissions: WatcherPermissions,
+    /// Wakes an idle stream after users or roles have changed.
+    auth_changes: PollOnWake<BoxStream<'static, ()>>,
+    /// The task that maintains the retained snapshot of the response that is being sent.
+    retention: Option<JoinSet<()>>,
     /// Whether the client has requested a watcher yet. The first request is exempt from the user's
     /// rate limit, because opening the stream was already counted against that limit.
     has_requested_watcher: bool,
@@ -219,6 +231,11 @@ impl WatchSession {
             let accepts_requests = self.unconfirmed_requests < UNCONFIRMED_REQUESTS_MAX
                 && self.pending_denial.is_none()
                 && self.closing_status.is_none();
+            if accepts_requests && let Some(id) = self.permissions.next_to_cancel() {
+                let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id.0 });
+                self.handle_request(WatchRequest { request_union: Some(cancel) }).await?;
+                continue;
+            }
             // All branches are cancel safe: each consumes a message only when it completes.
             tokio::select! {
                 request = next_request(&mut self.requests), if accepts_requests => {
@@ -229,24 +246,76 @@ impl WatchSession {
                     }
                 }
                 item = self.hub_stream.recv() => match item.ok_or_else(error::stopped)? {
-                    StreamItem::Response(pending) => self.begin_response(pending),
+                    StreamItem::Response(pending) => self.begin_response(pending).await?,
                     StreamItem::Receipt => self.unconfirmed_requests -= REQUESTS_PER_RECEIPT,
                     StreamItem::ResumePoint(revision) => self.begin_resume_point(revision),
                 },
                 status = self.close_signal.next(FutureExt::poll_unpin) => self.begin_close(status)?,
+                _ = self.auth_changes.next(StreamExt::poll_next_unpin) => self.check_permissions()?,
             }
         }
     }
 
-    fn begin_response(&mut self, pending: PendingResponse) {
-        self.reservations.handle_response(pending.response.id, &pending.response.body);
-        self.watchers.handle_response(pending.response.id, &pending.response.body);
-        let kind = WatchResponseKind::of(&pending);
-        if injected_bug!(ApiDropsEvents) && matches!(kind, WatchResponseKind::Events(2)) {
-            return;
+    async fn begin_response(&mut self, pending: PendingResponse) -> Result<(), Status> {
+        let (id, body) = (pending.response.id, &pending.response.body);
+        if matches!(body, Body::Events(_)) {
+            self.check_permissions_at(pending.response.revision).await?;
         }
-        let header = self.shared.header_without_revision();
-        self.encoding = Some((WatchEncoder::new(pending, header), kind, Duration::ZERO));
+        let is_denied = self.permissions.is_denied(id);
+        self.permissions.handle_response(id, body);
+        self.reservations.handle_response(id, body);
+        self.watchers.handle_response(id, body);
+        if matches!(body, Body::Created) {
+            // The permission may have been revoked since the request was checked.
+            self.check_permissions()?;
+        }
+        let kind = WatchResponseKind::of(&pending);
+        let encoder = match body {
+            Body::Canceled if is_denied => {
+                WatchEncoder::without_events(encode::revoked_response(id, self.shared.header()))
+            }
+            Body::Events(_) | Body::Progress | Body::Compacted { .. } if is_denied => return Ok(()),
+            Body::Progress if id.0 == NO_WATCHER && self.permissions.drops_events() => {
+                return Ok(());
+            }
+            _ if injected_bug!(ApiDropsEvents) && matches!(kind, WatchResponseKind::Events(2)) => {
+                return Ok(());
+            }
+            _ => WatchEncoder::new(pending, self.shared.header_without_revision()),
+        };
+        self.encoding = Some((encoder, kind, Duration::ZERO));
+        Ok(())
+    }
+
+    /// Checks the permissions in a state that includes `revision`. The hub delivers events just
+    /// before their state is published, and that state may also revoke a permission.
+    async fn check_permissions_at(&mut self, revision: Revision) -> Result<(), Status> {
+        let is_checkable =
+            |state: &Published| !state.auth.is_enabled() || state.snapshot.revision() >= revision;
+        let is_current =
+            |state: &Published| is_checkable(state) && !self.permissions.needs_check(&state.auth);
+        if self.shared.handle.peek(is_current) {
+            return Ok(());
+        }
+        let mut published = self.shared.handle.watch_published();
+        let wait = async { published.wait_for(|state| is_checkable(state)).await.is_ok() };
+        if Box::pin(timeout(PUBLICATION_WAIT, wait)).await == Ok(false) {
+            return Err(error::stopped());
+        }
+        self.check_permissions()
+    }
+
+    /// Denies the watchers whose user has lost the permission. Fails if that ends the stream.
+    fn check_permissions(&mut self) -> Result<(), Status> {
+        let auth = self.shared.handle.peek(|state| Arc::clone(&state.auth));
+        if !self.permissions.needs_check(&auth) {
+            return Ok(());
+        }
+        // Watchers that were created while authentication was disabled have no user yet.
+        if self.permissions.user.is_none() {
+            self.permissions.user = self.shared.identify_without_waiting(&self.caller);
+        }
+        self.permissions.check(&auth)
     }
 
     fn begin_resume_point(&mut self, revision: Option<Revision>) {
@@ -255,7 +324,7 @@ impl WatchSession {
         if let Some(status) = self.closing_status.clone() {
             self.close_signal = PollOnWake::new(ready(status).boxed());
         }
-        if let Some(revision) = revision {
+        if let Some(revision) = revision.filter(|_| !self.permissions.drops_events()) {
             let encoder =
                 WatchEncoder::resume_point(revision, self.shared.header_without_revision());
             self.encoding = Some((encoder, WatchResponseKind::Progress, Duration::ZERO));
@@ -318,6 +387,9 @@ impl WatchSession {
         request: &WatchCreateRequest,
     ) -> Result<(), Status> {
         self.flow = self.shared.queues.flow(&self.caller, identity.user());
+        if !identity.user().is_empty() {
+            self.permissions.user.get_or_insert_with(|| identity.user().into());
+        }
         if std::mem::replace(&mut self.has_requested_watcher, true) && self.shared.has_user_limits()
         {
             self.shared.check_rate(identity.user())?;
@@ -332,6 +404,7 @@ impl WatchSession {
             Some(RequestUnion::CreateRequest(request)) => {
                 let _span = self.caller.traces.step("watch", || request.attributes());
                 self.shared.activity.count_key(&request.key, || received(request.encoded_len()));
+                self.permissions.requested(WatchedRange::of(&request));
                 let has_filter = |kind| request.filters.contains(&i32::from(kind));
                 self.hub_stream.create(Create {
                     id: WatchId(request.watch_id),
@@ -395,6 +468,14 @@ impl WatchSession {
         self.bytes_since_yield += bytes;
         self.time_since_yield += elapsed;
         self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
+        match rest.as_ref().and_then(|rest| rest.retained.as_ref()) {
+            Some(retained) if self.retention.is_none() => {
+                let maintain = retained.clone().maintain(handle.clone());
+                self.retention.insert(JoinSet::new()).spawn(maintain);
+            }
+            Some(_) => {}
+            None => self.retention = None,
+        }
         match rest {
             Some(rest) => self.encoding = Some((rest, kind, encode_time)),
             None => self.shared.metrics.watch_sends.record(kind, encode_time),

@@ -1,8 +1,8 @@
 //! Authenticates the user of a call, and checks the user's role, rate limit and watcher limit.
 //!
-//! Users, roles and limits are read from [`Published`], an immutable view of the member's applied
-//! state. As in etcd, the *auth revision* is a counter that increases with every change to users or
-//! roles.
+//! Users, roles and limits are read from [`state::Published`], an immutable view of the member's
+//! applied state. As in etcd, the *auth revision* is a counter that increases with every change to
+//! users or roles.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use identity::AuthToken;
 use proto::etcdserverpb::RequestHeader;
 use services::Caller;
-use state::{Published, Refusal, auth};
+use state::auth;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use tracing::warn;
@@ -31,14 +31,6 @@ pub(crate) struct UserIdentity {
 impl UserIdentity {
     pub(crate) fn caller(&self) -> auth::Caller<'_> {
         auth::Caller { user: self.user(), revision: self.revision }
-    }
-
-    /// Rejects a read if the user's token has a higher auth revision than `state`. Such a token may
-    /// have been issued before the cluster was restored from a backup, and its user name may now
-    /// belong to a different user. As in etcd, writes have no such check.
-    pub(crate) fn check_read(&self, state: &Published) -> Result<(), Refusal> {
-        let is_ahead = self.revision > state.auth.revision();
-        if is_ahead { Err(auth::AuthRefusal::OldRevision.into()) } else { Ok(()) }
     }
 
     /// Returns the user name, or an empty string if there is none.
@@ -94,6 +86,7 @@ impl ApiContext {
     }
 
     async fn identify_user(&self, caller: &Caller) -> Result<UserIdentity, Status> {
+        let mut claimed_revision = None;
         let user = match (&caller.token, &self.logins.tokens) {
             _ if self.acts_as_root => auth::ROOT.into(),
             (Some(token), AuthToken::Simple) => {
@@ -103,10 +96,9 @@ impl ApiContext {
             (Some(token), AuthToken::Jwt(jwt)) => {
                 let claims = jwt.verify(token, SystemTime::now());
                 let claims = claims.ok_or_else(error::invalid_auth_token)?;
-                return Ok(UserIdentity {
-                    user: Some(claims.user.into()),
-                    revision: claims.revision,
-                });
+                self.require_auth_revision(claims.revision).await?;
+                claimed_revision = Some(claims.revision);
+                claims.user.into()
             }
             (Some(_), AuthToken::Disabled) => return Err(error::invalid_auth_token()),
             (None, _) => match caller.certified_user().filter(|_| self.logins.uses_client_certs) {
@@ -114,14 +106,29 @@ impl ApiContext {
                 None => return Ok(UserIdentity::default()),
             },
         };
-        let revision = self.handle.published().auth.revision();
+        if let Some(holder) = caller.connection.budget.holder() {
+            holder.set_user(&user);
+        }
+        let revision = claimed_revision.unwrap_or_else(|| self.handle.published().auth.revision());
         Ok(UserIdentity { user: Some(user), revision })
+    }
+
+    /// Rejects a token from an auth revision that the cluster has not reached. Such a token was
+    /// issued before a restore, and its user name may belong to a different user by now.
+    async fn require_auth_revision(&self, revision: u64) -> Result<(), Status> {
+        let is_reached = || self.handle.peek(|state| state.auth.revision() >= revision);
+        if !is_reached() {
+            // This member may just be lagging behind the one that issued the token.
+            self.linearize().await?;
+        }
+        if is_reached() { Ok(()) } else { Err(error::auth_old_revision()) }
     }
 
     /// Returns the authenticated user of a call without waiting. Returns `None` if the caller has
     /// no valid credentials, or if this member has not applied the token's login yet.
     pub(crate) fn identify_without_waiting(&self, caller: &Caller) -> Option<Arc<str>> {
         match (&caller.token, &self.logins.tokens) {
+            _ if self.acts_as_root => Some(auth::ROOT.into()),
             (Some(token), AuthToken::Simple) => self.handle.user_of(token),
             (Some(token), AuthToken::Jwt(jwt)) => {
                 Some(jwt.verify(token, SystemTime::now())?.user.into())

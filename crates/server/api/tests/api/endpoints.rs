@@ -38,7 +38,7 @@ async fn http_endpoints_respond_like_etcd() {
         let (head, body) = server.http_request(request(Method::GET, path)).await;
         assert_eq!((head.status().as_u16(), body.as_str()), (code, text), "{path}");
         assert_eq!(head.headers()["content-type"], "text/plain; charset=utf-8");
-        assert_eq!(head.headers()["access-control-allow-origin"], "*");
+        assert!(!head.headers().contains_key("access-control-allow-origin"));
     }
     let (_, body) =
         server.http_request(request(Method::GET, "/readyz?verbose&exclude=non_learner")).await;

@@ -226,12 +226,16 @@ async fn auth_tokens_are_accepted_in_http_headers() {
     // this.
     let mut connection = services::Connection::default();
     (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
+    let (was_read, read) = tokio::sync::oneshot::channel();
+    let body =
+        futures_util::stream::once(async move { was_read.send(()).map(|()| put).or(Err("")) });
     let mut response = GatewayResponse::fetch(
         &server.client_port.for_connection(connection),
-        post("/v3/kv/put", put),
+        post("/v3/kv/put", Body::from_stream(body)),
     )
     .await;
     assert_eq!(response.code, 400);
+    read.await.expect("an unread request would reset its HTTP/2 stream, and curl would fail");
     assert!(response.next_chunk().await.starts_with("CommonName of client sending a request"));
 }
 

@@ -1,5 +1,7 @@
 //! Tests for users, roles and permissions.
 
+mod revocations;
+
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::alarm_request::AlarmAction;

@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use services::Caller;
-use services::v2::{Method, Path, Query, Request, Suffix};
+use services::v2::{ENABLED, Failure, GUEST, Method, Path, Query, Request, Role, Suffix};
 
 use crate::test_member::{TestMember, within};
 
@@ -30,4 +30,28 @@ async fn many_watches_that_are_far_behind_all_get_their_event() {
         let event = within("an event", events.next()).await.unwrap().unwrap();
         assert_eq!(event.node.modified, indexes[SKIPPED_EVENTS]);
     }
+}
+
+#[tokio::test]
+async fn a_watch_fails_instead_of_showing_an_event_that_its_role_no_longer_covers() {
+    let server = TestMember::new().await;
+    let store = server.api.v2_store();
+    let root = store.log_in(&Caller::default(), None).await.unwrap();
+    let put = async |path: &Path, value: &str| {
+        let mut request = Request::new(Method::Put, path);
+        request.value = value.to_owned().into();
+        root.apply(&request, Suffix::Name).await.unwrap();
+    };
+    let role = |pattern| format!(r#"{{"permissions":{{"kv":{{"read":["{pattern}"]}}}}}}"#);
+    put(&Role::path(GUEST), &role("/*")).await;
+    put(&Path::auth(ENABLED.as_bytes()), "true").await;
+    let guest = store.log_in(&Caller::default(), None).await.unwrap();
+    let query = Query::new(Path::key(b"/watched"));
+    let (mut events, _) = guest.watch(&query, 0).await.unwrap();
+    put(&query.path, "public").await;
+    within("an event", events.next()).await.unwrap().expect("the role covers the key");
+    put(&Role::path(GUEST), &role("/other")).await;
+    put(&query.path, "secret").await;
+    let end = within("the end", events.next()).await.unwrap();
+    assert!(matches!(end, Err(Failure::Denied)), "{end:?}");
 }

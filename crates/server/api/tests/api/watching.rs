@@ -4,8 +4,10 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    CompactionRequest, DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest,
+    WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use services::Caller;
 use tokio::sync::mpsc;
 use tonic::{Code, Streaming};
 
@@ -144,4 +146,30 @@ async fn a_client_can_create_many_watchers_without_waiting_for_responses() {
     for _ in 0..WATCHERS {
         assert!(stream.recv().await.created);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_watcher_gets_all_previous_values_after_a_compaction() {
+    const KEYS: usize = 80;
+    let (server, value) = (TestMember::with_memory(1 << 30).await, "v".repeat(90_000));
+    for number in 0..KEYS {
+        write(&server, &format!("k{number}"), &value).await;
+    }
+    let (services, caller) = (server.api.services(), Caller::default());
+    let create = WatchCreateRequest { range_end: "l".into(), prev_kv: true, ..key("k") };
+    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let opened = services.watch.watch_spliced(&caller, stream::iter([Ok(request)]).boxed()).await;
+    let mut chunks = opened.expect("failed to open stream");
+    within("the creation", chunks.next()).await.expect("the stream ended").expect("it failed");
+    let delete = DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let deleted = server.kv().delete_range(delete).await.expect("delete failed").into_inner();
+    // The client stops reading after the first part of the response.
+    let first = within("the first chunk", chunks.next()).await;
+    let revision = deleted.header.expect("a response has a header").revision;
+    server.kv().compact(CompactionRequest { revision, physical: true }).await.expect("it failed");
+    let mut responses = services::joined(stream::iter(first).chain(chunks).boxed());
+    let response = within("the response", responses.next()).await.expect("the stream ended");
+    let events = response.expect("the stream failed").events;
+    let previous = events.iter().filter_map(|event| event.prev_kv.as_ref());
+    assert_eq!(previous.filter(|previous| previous.value == value).count(), KEYS);
 }

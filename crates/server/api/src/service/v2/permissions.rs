@@ -64,17 +64,39 @@ impl V2Permissions {
             }
             return Ok(Self::V3Root { name, has_password: basic_auth.is_some() });
         }
-        if !shared
-            .read_inline(|state| read_if_permitted(state, "", |store| store.is_auth_enabled()))?
-        {
+        if !has_v2_auth(shared)? {
             return Ok(Self::V2Root);
         }
-        let names = role_names(shared, caller, basic_auth, login).await?;
+        Self::of_roles(shared, &role_names(shared, caller, basic_auth, login).await?)
+    }
+
+    /// Returns the permissions that a caller has now, after an earlier login as this v3 root user
+    /// or this v2 user. A name is empty if there is no such user.
+    pub(super) fn current(
+        shared: &ApiContext,
+        caller: &Caller,
+        v3_user: &str,
+        v2_user: &str,
+    ) -> Result<Self, Failure> {
+        if is_v3_root(shared, v3_user) {
+            return Ok(Self::V3Root { name: v3_user.to_owned(), has_password: false });
+        }
+        if !has_v2_auth(shared)? {
+            return Ok(Self::V2Root);
+        }
+        let names = match v2_user {
+            "" => role_names_without_password(shared, caller, &mut V2Login::default())?,
+            name => user(shared, name)?.map(role_names_of).unwrap_or_default(),
+        };
+        Self::of_roles(shared, &names)
+    }
+
+    fn of_roles(shared: &ApiContext, names: &[String]) -> Result<Self, Failure> {
         if names.iter().any(|name| name == ROOT) {
             return Ok(Self::V2Root);
         }
         let mut roles = Vec::new();
-        for name in &names {
+        for name in names {
             let parse = |text: &[u8]| serde_json::from_slice::<Role>(text);
             roles.extend(read_auth_record(shared, &Role::path(name), parse)?);
         }
@@ -168,14 +190,19 @@ async fn v3_root_name(
             Err(_) => return Ok(None),
         }
     } else {
-        let identity = shared.identify(caller).await?;
-        shared.read_inline(|state| Ok(identity.check_read(state)))?;
-        identity.user().to_owned()
+        shared.identify(caller).await?.user().to_owned()
     };
     login.user.clone_from(&name);
-    let is_root =
-        |state: &Published| state.auth.is_enabled() && state.auth.check_root(&name).is_ok();
-    Ok(shared.handle.peek(is_root).then_some(name))
+    Ok(is_v3_root(shared, &name).then_some(name))
+}
+
+fn is_v3_root(shared: &ApiContext, name: &str) -> bool {
+    shared.handle.peek(|state| state.auth.is_enabled() && state.auth.check_root(name).is_ok())
+}
+
+/// Returns whether v2 authentication is enabled. Fails if only v3 authentication is.
+fn has_v2_auth(shared: &ApiContext) -> Result<bool, Status> {
+    shared.read_inline(|state| read_if_permitted(state, "", |store| store.is_auth_enabled()))
 }
 
 /// Returns the names of the caller's v2 roles. A caller with wrong credentials has no roles.
@@ -186,13 +213,7 @@ async fn role_names(
     login: &mut V2Login,
 ) -> Result<Vec<String>, Status> {
     let Some(Basic { name, password }) = basic_auth else {
-        if caller.token.is_some() {
-            return Ok(Vec::new());
-        }
-        let certified_name = caller.certified_user().filter(|_| shared.logins.uses_client_certs);
-        let user = certified_name.map(|name| user(shared, name)).transpose()?.flatten();
-        login.user = user.as_ref().map(|user| user.user.clone()).unwrap_or_default();
-        return Ok(user.map_or_else(|| vec![GUEST.to_owned()], role_names_of));
+        return role_names_without_password(shared, caller, login);
     };
     let (passwords, password) = (&shared.logins.passwords, Password::new(password.as_slice()));
     let user = user(shared, name)?;
@@ -210,6 +231,21 @@ async fn role_names(
         return Ok(Vec::new());
     }
     Ok(user.map(role_names_of).unwrap_or_default())
+}
+
+/// Returns the roles of the user in the caller's certificate, or else the guest role.
+fn role_names_without_password(
+    shared: &ApiContext,
+    caller: &Caller,
+    login: &mut V2Login,
+) -> Result<Vec<String>, Status> {
+    if caller.token.is_some() {
+        return Ok(Vec::new());
+    }
+    let certified_name = caller.certified_user().filter(|_| shared.logins.uses_client_certs);
+    let user = certified_name.map(|name| user(shared, name)).transpose()?.flatten();
+    login.user = user.as_ref().map(|user| user.user.clone()).unwrap_or_default();
+    Ok(user.map_or_else(|| vec![GUEST.to_owned()], role_names_of))
 }
 
 fn role_names_of(user: User) -> Vec<String> {

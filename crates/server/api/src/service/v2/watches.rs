@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::permissions::read_if_permitted;
+use super::permissions::{V2Access, V2Permissions, read_if_permitted};
 use crate::admission::stream_termination::StreamEndSignal;
 use crate::admission::tenants::WatcherSlot;
 use crate::error;
@@ -51,7 +51,10 @@ pub(super) struct V2Watchers {
 /// An open watch.
 struct V2WatchStream {
     watchers: V2Watchers,
+    caller: Caller,
     v3_user: String,
+    v2_user: String,
+    query: Query,
     cursor: WatchCursor,
     /// The next event to send to the client.
     next_event: Option<Event>,
@@ -93,18 +96,21 @@ impl V2Watchers {
     pub(super) async fn open_watch(
         &self,
         caller: &Caller,
-        v3_user: &str,
+        (v3_user, v2_user): (&str, &str),
         query: &Query,
         wait_index: u64,
     ) -> Result<(Events, u64), Failure> {
         let index = self.shared.handle.peek(Published::v2_summary).index;
         let slot = self.shared.acquire_watcher_slot(v3_user)?;
-        let bytes = WATCH_BYTES + query.path.relative().len();
+        let bytes = WATCH_BYTES + 2 * query.path.relative().len();
         let memory = charge_watcher(self.shared.handle.memory(), bytes)?;
         self.open_count.add(1);
         let mut watch = V2WatchStream {
             watchers: self.clone(),
+            caller: caller.clone(),
             v3_user: v3_user.to_owned(),
+            v2_user: v2_user.to_owned(),
+            query: query.clone(),
             cursor: WatchCursor::new(query.path.clone(), query.scope, wait_index, index),
             next_event: None,
             end_signal: self.shared.terminator.signal_for(caller),
@@ -138,10 +144,13 @@ impl V2Watchers {
 }
 
 impl V2WatchStream {
-    /// Waits for the next event.
+    /// Waits for the next event. Fails instead if the user has lost the permission to see it.
     async fn next(mut self) -> Result<Option<(Event, Self)>, Failure> {
         loop {
             if let Some(event) = self.next_event.take() {
+                let Self { watchers, caller, v3_user, v2_user, query, .. } = &self;
+                V2Permissions::current(&watchers.shared, caller, v3_user, v2_user)?
+                    .check(V2Access::Read, query)?;
                 return Ok(Some((event, self)));
             }
             let (next, index) = (self.cursor.next_index(), &mut self.watchers.index);

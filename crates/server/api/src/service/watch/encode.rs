@@ -4,9 +4,6 @@
 //! smaller messages, as in etcd). A message can therefore be as large as the keyspace. A large
 //! message is measured first, and then encoded in chunks while the client receives it. Each chunk
 //! is a [`WatchPiece`], and the client sees only their concatenation.
-//!
-//! No snapshot is held between chunks, because a client that stops reading must not keep obsolete
-//! engine files on disk.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,7 +19,10 @@ use services::refusal::{self, NO_WATCHER};
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
 use units::Revision;
-use watch::{Body, Delivery, KeyEvent, PendingResponse, StoredEvents, WatchRejection};
+use watch::{Body, Delivery, KeyEvent, PendingResponse, StoredEvents, WatchId, WatchRejection};
+
+use super::retention::RetainedSnapshot;
+use crate::error;
 
 /// The protobuf tag of `prev_kv` in `mvccpb.Event`: field 3, length-delimited.
 const PREV_KV_TAG: u8 = 0x1a;
@@ -51,12 +51,14 @@ pub(super) struct WatchEncoder {
     /// The number of events of the current message that are not encoded yet, and their size in
     /// bytes.
     remaining: (usize, usize),
+    /// The source of the later chunks, if they need the engine.
+    pub(super) retained: Option<RetainedSnapshot>,
 }
 
 /// A chunk, and the encoder for the rest of the response if there is more.
 ///
 /// The value is `None` if the message cannot be completed. This happens when a compaction removes
-/// its events, or removes previous values after the message was measured.
+/// its events or previous values, and no snapshot retains them.
 pub(super) type EncodedChunk = Option<(WatchPiece, Option<WatchEncoder>)>;
 
 /// An event to encode: the position after it, its revision, and the event itself.
@@ -102,7 +104,14 @@ impl WatchEncoder {
     /// Creates an encoder for a response without events.
     pub(super) fn without_events(envelope: WatchResponse) -> Self {
         let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
-        Self { envelope, delivery, stored: None, next_position: (0, 0), remaining: (0, 0) }
+        Self {
+            envelope,
+            delivery,
+            stored: None,
+            next_position: (0, 0),
+            remaining: (0, 0),
+            retained: None,
+        }
     }
 
     /// Returns the watcher's ID.
@@ -123,13 +132,8 @@ impl WatchEncoder {
         limits: EncodeLimits,
         published: &Published,
     ) -> Result<EncodedChunk, Fault> {
-        let latest_snapshot = &published.snapshot;
-        // Stored events may need an older snapshot. `Some(None)` means that they were compacted.
-        let retained = match self.stored.as_ref().map(|stored| stored.source(latest_snapshot)) {
-            Some(None) => return Ok(None),
-            retained => retained.flatten(),
-        };
-        let source = retained.as_ref().unwrap_or(latest_snapshot);
+        let Some(source) = self.source(&published.snapshot) else { return Ok(None) };
+        let source = &*source;
         let (mut events, mut chunk_bytes) = (Vec::new(), 0);
         let is_continuation = self.remaining.0 > 0;
         // This loop collects the chunk's events, and also measures the message. The first chunk
@@ -186,7 +190,30 @@ impl WatchEncoder {
             let message_len = fields.encoded_len() + bytes_left;
             WatchPiece::new(fields, Some(message_len))
         };
-        Ok(Some((chunk, self.has_more_events().then_some(self))))
+        Ok(Some((chunk, self.into_rest(source))))
+    }
+
+    /// Returns the snapshot to read from, or `None` if the events are compacted.
+    fn source<'a>(&self, latest: &'a Snapshot) -> Option<Cow<'a, Snapshot>> {
+        match (self.retained.as_ref().and_then(RetainedSnapshot::get), &self.stored) {
+            (Some(retained), _) => Some(Cow::Owned(retained)),
+            (None, Some(stored)) => stored.source(latest).map(Cow::Owned),
+            (None, None) => Some(Cow::Borrowed(latest)),
+        }
+    }
+
+    /// Returns the encoder if it has more events. It retains `source` if they need the engine.
+    fn into_rest(mut self, source: &Snapshot) -> Option<Self> {
+        if !self.has_more_events() {
+            return None;
+        }
+        if self.retained.is_none() {
+            let with_previous = self.delivery.picked.first().filter(|_| self.delivery.previous);
+            let first_revision = (self.stored.as_ref().map(|stored| stored.revision))
+                .or(with_previous.map(|events| events.changes.revision));
+            self.retained = first_revision.map(|first| RetainedSnapshot::new(source, first));
+        }
+        Some(self)
     }
 
     fn has_more_events(&self) -> bool {
@@ -236,6 +263,12 @@ pub(super) fn denied_response(status: &Status, header: ResponseHeader) -> WatchR
         cancel_reason: refusal::denied(status),
         ..WatchResponse::default()
     }
+}
+
+/// Builds the response for a watcher that is canceled because its user has lost the permission.
+pub(super) fn revoked_response(id: WatchId, header: ResponseHeader) -> WatchResponse {
+    let denied = denied_response(&error::permission_denied(), header);
+    WatchResponse { watch_id: id.0, created: false, ..denied }
 }
 
 fn cancel_reason(refusal: WatchRejection) -> &'static str {

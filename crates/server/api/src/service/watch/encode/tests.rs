@@ -164,12 +164,12 @@ fn large_responses_are_fragmented_if_the_client_allows_it() {
 }
 
 #[test]
-fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
+fn a_message_outlasts_a_compaction_until_its_snapshot_is_released() {
     let limits = EncodeLimits { fragment_bytes_max: usize::MAX, chunk_bytes: 1 };
-    let body = events(vec![event(EventKind::Delete, b""); 2], true, false);
+    let body = events(vec![event(EventKind::Delete, b""); 3], true, false);
     let first =
         encoder(response(body)).next_chunk(limits, &empty_state()).expect("memory has no faults");
-    let rest = first.and_then(|(_, rest)| rest).expect("the second event is left");
+    let rest = first.and_then(|(_, rest)| rest).expect("two events are left");
     let put = Some(PutRequest { key: "k".into(), ..PutRequest::default() });
     let mut commands = vec![Command { put, ..Command::default() }; 8];
     let compaction = Some(CompactionRequest { revision: 9, physical: false });
@@ -179,5 +179,11 @@ fn a_message_is_not_completed_after_its_previous_values_are_compacted() {
         Entry { kind: EntryKind::Normal, term: Term(1), index: Index(index), data }
     });
     let applied = machine().apply(Time::ZERO, &Vec::from_iter(entries)).expect("no faults");
+    let retained = rest.retained.clone().expect("previous values need a snapshot");
+    assert!(retained.refresh(&empty_state().snapshot));
+    assert!(!retained.refresh(&applied.published.snapshot));
+    let second = rest.next_chunk(limits, &applied.published).expect("memory has no faults");
+    let rest = second.and_then(|(_, rest)| rest).expect("the third event is left");
+    retained.release();
     assert!(rest.next_chunk(limits, &applied.published).expect("memory has no faults").is_none());
 }
