@@ -42,8 +42,8 @@ use self::stream::ClientWatchStream;
 use crate::counters::Counters;
 use crate::upstream::detached;
 
-/// Serves all watchers of a range from one upstream watcher. Callers that require a leader share
-/// one upstream watcher, and the other callers share a second one.
+/// Serves all watchers of a range that have the same credentials from one upstream watcher. Callers
+/// that require a leader share one upstream watcher, and the other callers share a second one.
 ///
 /// The upstream checks each new watcher's permission with a linearizable read. A progress request
 /// also costs one such read, and completes when all watchers on its stream have received all events

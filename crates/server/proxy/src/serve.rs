@@ -57,7 +57,8 @@ async fn prepare(
     if let Some(own_address) = listeners.address() {
         upstream::reject_loops(&config.cluster, own_address).await?;
     }
-    let address = config.listen.iter().map(Url::address).collect::<Vec<_>>().join(",");
+    let address = config.listen.iter().map(|url| listeners.addresses().of(url));
+    let address = address.collect::<Vec<_>>().join(",");
     info!("address" = address, "listening for gRPC proxy client requests");
     let mut metrics_listener = None;
     if let Some(urls) = &config.listen_metrics {
@@ -84,10 +85,10 @@ async fn prepare(
     let monitoring = monitoring.router();
     let port = Port::new(grpc, HttpAccessPolicy::default())
         .with_router(monitoring.clone().merge(profiles));
-    let service = move |listen::ClientInfo { address, certificate, is_secure }| {
+    // The cluster never sees a client's certificate, so the certificate is no credential here.
+    let service = move |listen::ClientInfo { address, is_secure, .. }| {
         let mut connection = Connection::default();
         connection.address = address;
-        connection.certificate = certificate;
         connection.is_secure = is_secure;
         port.for_connection(connection)
     };

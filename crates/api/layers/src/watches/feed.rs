@@ -37,10 +37,10 @@ pub(super) struct FeedTable {
 struct FeedTopic {
     range: KeyRange,
     requires_leader: bool,
-    /// Whether the upstream watcher has an auth token, and also fails over when its member cannot
-    /// serve it. The token may have expired by the time of the failover, which would end the
-    /// streams of all the feed's clients. So such callers do not share a feed with other callers.
-    fails_over_with_token: bool,
+    /// The credentials of the upstream watcher. The upstream ends it when their user loses the
+    /// permission, and knows nothing about the other clients of the feed.
+    token: Option<Arc<str>>,
+    certified_user: Option<String>,
     /// Whether the watchers start at compacted revisions, and are only waiting to be canceled.
     is_compacted: bool,
 }
@@ -107,7 +107,8 @@ impl FeedTable {
         let topic = FeedTopic {
             range: range.clone(),
             requires_leader: caller.requires_leader,
-            fails_over_with_token: caller.moves_streams && caller.token.is_some(),
+            token: caller.token.clone(),
+            certified_user: caller.certified_user().map(str::to_owned),
             is_compacted: matches!(start, WatchStart::Compacted(_)),
         };
         let (next, cluster_revision) = match start {

@@ -232,6 +232,8 @@ fn classify_error(status: Status) -> FeedInterruption {
     let has_no_leader = status.message() == services::status(Reason::NoLeader).message();
     if status.code() == Code::Unavailable && !has_no_leader {
         FeedInterruption::Unavailable(status)
+    } else if status.code() == Code::PermissionDenied {
+        FeedEnd::Denied(status).into()
     } else {
         FeedEnd::Failed(retryable_status(status)).into()
     }

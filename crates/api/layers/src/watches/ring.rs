@@ -65,6 +65,8 @@ pub(super) enum FeedEnd {
     /// The upstream canceled its watcher with this compact revision. A member also sends this
     /// response when its history is replaced, so none of the feed's watchers may resume.
     Compacted(i64),
+    /// The user of the feed has lost the permission to read its range.
+    Denied(Status),
     /// The upstream watcher failed. The client stream ends with this status.
     Failed(Status),
 }

@@ -12,7 +12,7 @@ use std::task::Waker;
 
 use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
-use services::{Caller, Status};
+use services::{Caller, Status, refusal};
 use tokio::time::Instant;
 
 use super::batch::{ClientWatcher, empty_response};
@@ -268,6 +268,9 @@ impl StreamSubscriptions {
         }
         match update.end {
             Some(FeedEnd::Failed(status)) => return Err(status),
+            // As on a member, the stream ends if it has no other watchers.
+            Some(FeedEnd::Denied(status)) if self.by_feed.len() == 1 => return Err(status),
+            Some(FeedEnd::Denied(status)) => self.cancel_denied(feed_id, &status),
             Some(FeedEnd::Lagged(next)) => self.move_to_other_feeds(feed_id, next),
             Some(FeedEnd::Compacted(revision)) => self.cancel_compacted(feed_id, revision),
             None => {
@@ -283,6 +286,19 @@ impl StreamSubscriptions {
             }
         }
         Ok(())
+    }
+
+    /// Cancels the watchers of a feed whose user has lost the permission.
+    fn cancel_denied(&mut self, feed_id: u64, status: &Status) {
+        for id in self.detach(feed_id).watchers.into_keys() {
+            self.feed_ids.remove(&id);
+            self.feeds.counters.client_watchers.subtract(1);
+            self.responses.push_back(WatchResponse {
+                canceled: true,
+                cancel_reason: refusal::denied(status),
+                ..empty_response(id, self.header)
+            });
+        }
     }
 
     /// Cancels the watchers of a feed as compacted.

@@ -201,3 +201,46 @@ async fn cached_reads_and_merged_watches_enforce_permissions() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merged_watch_ends_with_the_permission_of_its_own_user() {
+    with_member(async |member: Services| {
+        let (proxy, anonymous) = (merge_watches(member.clone()), Caller::default());
+        add_user(&member, "root").await;
+        add_user(&member, "reader").await;
+        for key in ["a", "b"] {
+            let perm = Some(authpb::Permission { key: key.into(), ..Default::default() });
+            let permit = pb::AuthRoleGrantPermissionRequest { name: "reader".into(), perm };
+            member.auth.role_grant_permission(&anonymous, permit).await.unwrap();
+        }
+        member.auth.auth_enable(&anonymous, pb::AuthEnableRequest {}).await.unwrap();
+        let (root, reader) = (log_in(&member, "root").await, log_in(&member, "reader").await);
+        let watch = async |caller: &Caller| {
+            let requests = ["a", "b"].map(|key| {
+                let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
+                Ok(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
+            });
+            let responses = proxy.watch.watch(caller, stream::iter(requests).boxed()).await;
+            let mut responses = responses.unwrap();
+            for _ in 0..2 {
+                assert!(!responses.next().await.unwrap().unwrap().canceled);
+            }
+            responses
+        };
+        let (mut of_root, mut of_reader) = (watch(&root).await, watch(&reader).await);
+        let mut revoke_and_put = async |key: &'static str| {
+            let (role, range_end) = ("reader".into(), Default::default());
+            let revoke = pb::AuthRoleRevokePermissionRequest { role, key: key.into(), range_end };
+            member.auth.role_revoke_permission(&root, revoke).await.unwrap();
+            let put = pb::PutRequest { key: key.into(), ..Default::default() };
+            member.kv.put(&root, put).await.unwrap();
+            assert_eq!(of_root.next().await.unwrap().unwrap().events.len(), 1);
+            of_reader.next().await.unwrap()
+        };
+        let canceled = revoke_and_put("a").await.unwrap();
+        assert!(canceled.canceled && canceled.cancel_reason.ends_with("permission denied"));
+        let end = revoke_and_put("b").await.unwrap_err();
+        assert_eq!(Reason::of(end.message()), Reason::PermissionDenied);
+    })
+    .await;
+}
