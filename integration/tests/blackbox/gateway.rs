@@ -4,9 +4,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use integration::{Client, Cluster, Consistency, WAIT_MAX, free_address};
+use integration::{Client, Cluster, Consistency, Server, WAIT_MAX, free_address};
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::websockets::Socket;
 
 /// Sends a request over a new connection, and returns the whole response.
 pub(crate) fn exchange(mut connection: impl Read + Write, request: &str) -> String {
@@ -97,11 +99,66 @@ fn hosts_and_origins_can_be_restricted() {
         "{response}"
     );
     let response = send("a.example", "http://d.example:80");
-    assert!(response.starts_with("http/1.1 200 ok\r\n"), "{response}");
+    let status = if Server::under_test().is_etcdd() { "http/1.1 403" } else { "http/1.1 200" };
+    assert!(response.starts_with(status), "{response}");
     assert!(!response.contains("access-control"), "{response}");
     let response = send("localhost:2379", "http://c.example:80");
     assert!(response.starts_with("http/1.1 421 misdirected request\r\n"), "{response}");
     assert!(response.contains("etcd --host-whitelist \"localhost\""), "{response}");
+}
+
+#[test]
+fn a_page_of_another_origin_can_write_only_if_cors_allows_it() {
+    for (flags, is_served) in [(&["--enable-v2"][..], false), (&["--enable-v2", "--cors=*"], true)]
+    {
+        let cluster = Cluster::start_with(1, flags);
+        for (path, body) in [("/v3/kv/put", r#"{"key":"YQ=="}"#), ("/v2/keys/a", "value=1")] {
+            let request = crate::paths::request("POST", path, body)
+                .replace("Host: a", "Host: a\r\nOrigin: https://page.example");
+            let response = exchange(connect(&cluster.members[0].client_url), &request);
+            let expected =
+                if is_served { "access-control-allow-origin: *" } else { "cross-origin" };
+            assert!(response.contains(expected), "{response}");
+        }
+        let value =
+            cluster.client().get("a", Consistency::Linearizable).expect("the member serves");
+        assert_eq!(value.is_some(), is_served);
+    }
+}
+
+#[test]
+fn a_jwt_from_a_later_auth_revision_can_neither_write_nor_watch() {
+    /// Has the claims `{"username":"alice","revision":99}`.
+    const TOKEN: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.\
+                         eyJ1c2VybmFtZSI6ImFsaWNlIiwicmV2aXNpb24iOjk5fQ.\
+                         E_vOFvyFH5Y_pt_VZBsdbkmYR4PIPM0cjd0G6V0OD24";
+    let key = "/../crates/server/identity/tests/tokens/fixtures/secret";
+    let tokens =
+        format!("--auth-token=jwt,sign-method=HS256,priv-key={}{key}", env!("CARGO_MANIFEST_DIR"));
+    let cluster = Cluster::start_with(1, &[&tokens, "--bcrypt-cost=4"]);
+    let url = &cluster.members[0].client_url;
+    call(url, "auth/user/add", r#"{"name":"alice","password":"a"}"#);
+    call(url, "auth/user/grant", r#"{"user":"alice","role":"root"}"#);
+    log_in(url);
+    let protocol = format!("Sec-WebSocket-Protocol: Bearer, {TOKEN}\r\n");
+    for (path, request) in
+        [("kv/put", r#"{"key":"YQ=="}"#), ("watch", r#"{"create_request":{"key":"YQ=="}}"#)]
+    {
+        let response = Socket::open(url, path, &protocol).round_trip(request).to_string();
+        assert!(response.contains("revision of auth store is old"), "{response}");
+    }
+}
+
+#[test]
+fn the_log_has_the_port_that_the_system_has_chosen() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    let member = &mut cluster.members[0];
+    member.add_flag("--listen-client-urls=http://127.0.0.1:0".to_owned());
+    member.spawn();
+    let line = member.wait_for_log(&["serving client traffic insecurely"]);
+    let line: Value = serde_json::from_str(&line).expect("a line of the log is JSON");
+    let address = line["address"].as_str().expect("the line has an address");
+    call(&format!("http://{address}"), "kv/put", r#"{"key":"YQ=="}"#);
 }
 
 #[test]

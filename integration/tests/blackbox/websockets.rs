@@ -104,13 +104,24 @@ fn watches_and_keep_alives_work_as_in_etcd() {
 }
 
 #[test]
+fn a_library_may_send_its_own_origin_but_a_page_of_another_origin_is_refused() {
+    let cluster = Cluster::start(1);
+    let url = &cluster.members[0].client_url;
+    let created = Socket::open(url, "watch", "Origin: http://a\r\n").round_trip(WATCH);
+    assert_eq!(created["result"]["created"], true);
+    let (head, _) = head(url, &handshake("watch", "Origin: https://page.example\r\n"));
+    assert!(head.starts_with("HTTP/1.1 403"), "{head}");
+}
+
+#[test]
 fn handshakes_and_tokens_are_checked_as_in_etcd() {
     with_etcd_and_etcdd(
         &["--host-whitelist=a", "--cors=http://a:80", "--bcrypt-cost=4"],
         |_, url| {
             for (valid, changed, code) in [
                 ("Host: a", "Host: b", 421),
-                ("Host: a", "Host: a\r\nOrigin: http://b:80", 101),
+                ("Host: a", "Host: a\r\nOrigin: http://a:80", 101),
+                ("Host: a", "Host: a\r\nOrigin: http://a", 101),
                 ("/v3/", "/v3beta/", 101),
                 ("GET", "POST", 405),
                 (": 13", ": 12", 400),

@@ -133,7 +133,7 @@ pub(crate) const ETCDD_AND_3_7: [KnownDifference; 10] = [
 ];
 
 /// The differences between the proxy and the member behind it.
-pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 5] = [
+pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 4] = [
     KnownDifference {
         what: "the revision in the header of a serializable range",
         reason: "an answer from the cache has the revision at which it was read",
@@ -163,16 +163,6 @@ pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 5] = [
                  it cannot, so that the client logs in again",
         workaround: Workaround::Normalize(|_, ours, theirs| {
             if is_closed_by_proxy(ours) {
-                theirs.clone_from(ours);
-            }
-        }),
-    },
-    KnownDifference {
-        what: "a new watcher whose token names a future revision of users and roles",
-        reason: "the proxy checks the permission by a read, which a member refuses for that token",
-        workaround: Workaround::Normalize(|step, ours, theirs| {
-            let is_old = |result: &StepResult| result.to_string().contains(OLD_REVISION);
-            if matches!(step, Step::Watch { .. }) && is_old(ours) && !is_old(theirs) {
                 theirs.clone_from(ours);
             }
         }),

@@ -12,12 +12,15 @@ use crate::value::SettingValue;
 pub struct HttpConfig {
     /// `--listen-client-http-urls`, if any. The other client URLs then serve only gRPC calls.
     pub listen_urls: Option<Urls>,
-    /// `--cors`: the allowed CORS origins; `*` for all.
+    /// `--cors`: the other origins whose web pages may send requests; `*` for all.
     pub cors: BTreeSet<String>,
     /// `--host-whitelist`: the host names that are accepted in requests without TLS; `*` for all.
     pub host_whitelist: BTreeSet<String>,
     /// `--enable-grpc-gateway`: whether the JSON gateway is served.
     pub enable_grpc_gateway: bool,
+    /// An explicit `--hide-tenant-metrics=false`: `/metrics` names users and prefixes without a
+    /// login, even while authentication is enabled.
+    pub has_public_tenant_metrics: bool,
 }
 
 impl HttpConfig {
@@ -26,13 +29,16 @@ impl HttpConfig {
             listen_urls: settings.urls_if_any("listen-client-http-urls"),
             cors: match settings.value("cors") {
                 SettingValue::Urls(urls) => urls.to_strings().into_iter().collect(),
-                _ => parse_set("*"),
+                SettingValue::Text(text) if text == "*" => parse_set(text),
+                _ => BTreeSet::new(),
             },
             host_whitelist: parse_set(settings.text("host-whitelist")),
             // The gateway is enabled by default only if it is compiled in.
             enable_grpc_gateway: settings.bool("enable-grpc-gateway")
                 && (cfg!(feature = "front-gateway")
                     || settings.is_set_explicitly("enable-grpc-gateway")),
+            has_public_tenant_metrics: settings.is_set_explicitly("hide-tenant-metrics")
+                && !settings.bool("hide-tenant-metrics"),
         }
     }
 }

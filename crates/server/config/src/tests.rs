@@ -278,10 +278,8 @@ fn the_local_address_is_the_first_routable_advertised_ip() {
 #[test]
 fn http_flags_are_parsed_and_validated() {
     let defaults = config(&[]).http;
-    assert_eq!(
-        [defaults.cors, defaults.host_whitelist],
-        [["*".to_owned()].into(), ["*".to_owned()].into()]
-    );
+    assert_eq!([defaults.cors, defaults.host_whitelist], [[].into(), ["*".to_owned()].into()]);
+    assert_eq!(config(&["--cors=*"]).http.cors, ["*".to_owned()].into());
     let custom = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).http;
     assert_eq!(custom.cors, ["http://a:80", "http://b:80"].map(String::from).into());
     assert_eq!(custom.host_whitelist, ["a", "b"].map(String::from).into());

@@ -97,7 +97,7 @@ impl Member {
         running.autopilot_tasks.start_after_join(&running.handle, &ctx, api);
         log_lines::joined(&ctx, &running.handle);
         servers.set_wait_reason(lifecycle.wait_reason());
-        log_lines::serving_clients(&ctx.config);
+        log_lines::serving_clients(&ctx.config, &servers.client_addresses);
         Ok(Self {
             ctx,
             running,
@@ -183,9 +183,9 @@ impl Member {
         servers.stop_clients().await;
         running.handle.stop().await;
         time_sampler.stop().await;
-        log_lines::peer_traffic(config, "stopping serving");
+        log_lines::peer_traffic(config, &servers.peer_addresses, "stopping serving");
         servers.stop_peers().await;
-        log_lines::peer_traffic(config, "stopped serving");
+        log_lines::peer_traffic(config, &servers.peer_addresses, "stopped serving");
         servers.stop().await;
         if let Some(audit) = &ctx.audit {
             audit.stop().await;

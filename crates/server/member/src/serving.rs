@@ -20,7 +20,9 @@ use config::{Config, Error};
 use host::Handle;
 use lifecycle::WaitReason;
 use links::ConnectionSource;
-use listen::{BoundSockets, ClientInfo, ConnectionThreads, Listeners, Options, PortSharing};
+use listen::{
+    BoundAddresses, BoundSockets, ClientInfo, ConnectionThreads, Listeners, Options, PortSharing,
+};
 use port::ServedRequests;
 use services::{Connection, ConnectionBudget};
 use tls::Acceptor;
@@ -60,6 +62,9 @@ pub(crate) struct MemberServers {
     clients: Vec<(ServerTask, Arc<OnceLock<ClientPort>>)>,
     metrics: Option<(ServerTask, Arc<OnceLock<Router>>)>,
     peers: Option<ServerTask>,
+    pub(crate) client_addresses: BoundAddresses,
+    /// Empty until the peer URLs are served.
+    pub(crate) peer_addresses: BoundAddresses,
 }
 
 /// A running server task, and the channel that stops it.
@@ -97,6 +102,8 @@ impl BoundListeners {
         MemberServers {
             api_inputs: parking_lot::Mutex::new(Some((logins, routes))),
             diagnostics,
+            client_addresses: clients.addresses().clone(),
+            peer_addresses: BoundAddresses::default(),
             clients: [clients].into_iter().chain(http).map(serve).collect(),
             metrics: metrics
                 .map(|metrics| serve_metrics(metrics.with_startup_gate(status.for_metrics()), ctx)),
@@ -145,6 +152,7 @@ impl MemberServers {
         let machine_dir = ctx.config.cluster.autopilot.machine_dir.as_ref();
         peer_services.enrollment_routes =
             machine_dir.map(|_| enrolment::routes(&autopilot_tasks.pilot));
+        self.peer_addresses = peers.addresses();
         self.peers = Some(serve_peers(peers, peer_services, workers, ctx)?);
         if let Some((_, router)) = &self.metrics {
             router.get_or_init(|| api.monitoring_router());
@@ -153,6 +161,7 @@ impl MemberServers {
             }
         }
         status.mark_running();
+        log_lines::peer_traffic(&ctx.config, &self.peer_addresses, "serving");
         Ok(api)
     }
 

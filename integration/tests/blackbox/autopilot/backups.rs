@@ -119,7 +119,7 @@ fn scheduled_backups_do_not_count_toward_the_limits_of_root() {
     for key in ["full", "incremental"] {
         put_and_wait_for_backup(&etcdctl, key, target);
     }
-    let refusals = r#"etcdd_user_refusals_total{limit="requests",user="root"}"#;
+    let refusals = "etcdd_user_refusals_total";
     assert!(metric(&cluster, refusals) < 1.0);
 }
 

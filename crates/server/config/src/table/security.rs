@@ -122,6 +122,11 @@ pub(super) const AUTH: &[FlagDefinition] = &[
         "10",
         "cost of password hashes, from 4 to 31; other values mean 10",
     ),
-    flag("cors", SettingType::Origins, "*", "comma-separated allowed CORS origins"),
+    flag(
+        "cors",
+        SettingType::Origins,
+        "",
+        "comma-separated origins whose web pages may send requests; * for all",
+    ),
     flag("host-whitelist", SettingType::Text, "*", "allowed Host headers for HTTP without TLS"),
 ];

@@ -20,7 +20,7 @@ pub(super) const MONITORING: &[FlagDefinition] = &[
         "hide-tenant-metrics",
         SettingType::Bool,
         "false",
-        "omit metrics that name users and prefixes, because /metrics needs no login",
+        "omit metrics that name users and prefixes; if not set, RBAC shows them only to root",
     ),
     flag(
         "enable-console",

@@ -18,6 +18,8 @@ pub(crate) struct FrontEnds {
     pub(crate) options: Options,
     /// `--enable-grpc-gateway`
     pub(crate) has_gateway: bool,
+    /// Whether the JSON gateway logs clients in by their certificates.
+    pub(crate) has_certificate_logins: bool,
     /// `--enable-v2`
     pub(crate) has_v2: bool,
     /// `--enable-console`
@@ -42,7 +44,7 @@ impl FrontEnds {
         expect(unused_variables, reason = "some settings are for front ends that are left out")
     )]
     pub(crate) fn mount(self, api: Api) -> (Api, ClientPort) {
-        let Self { access, options, has_gateway, has_v2, console } = self;
+        let Self { access, options, has_gateway, has_certificate_logins, has_v2, console } = self;
         #[cfg(feature = "front-locks")]
         let api = api.with_locks(concurrency::with_locks_and_elections);
         #[cfg(feature = "front-v2")]
@@ -57,7 +59,7 @@ impl FrontEnds {
         let rpcs = grpc::Grpc::new(api.services(), options);
         #[cfg(feature = "front-gateway")]
         let gateway = match gateway::Gateway::new(rpcs.clone()) {
-            gateway if access.refuses_other_origins => gateway.with_certificate_logins(),
+            gateway if has_certificate_logins => gateway.with_certificate_logins(),
             gateway => gateway,
         };
         #[cfg(feature = "front-grpc")]

@@ -4,6 +4,7 @@
 use config::Config;
 use host::Handle;
 use lifecycle::DataDirContents;
+use listen::BoundAddresses;
 use tracing::{info, warn};
 use units::{Index, NodeId};
 use urls::Urls;
@@ -77,13 +78,12 @@ pub(crate) fn serving_peers(config: &Config, id: NodeId) {
         "listen-metrics-urls" = ?metrics,
         "now serving peer/client/metrics"
     );
-    peer_traffic(config, "serving");
 }
 
 /// Logs a line for each peer URL, such as "stopping serving peer traffic".
-pub(crate) fn peer_traffic(config: &Config, action: &str) {
+pub(crate) fn peer_traffic(config: &Config, bound: &BoundAddresses, action: &str) {
     for url in config.listen_peer_urls.iter() {
-        info!("address" = url.address(), "{action} peer traffic");
+        info!("address" = bound.of(url), "{action} peer traffic");
     }
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn joined(MemberContext { config, security, .. }: &MemberContext, han
 }
 
 /// Logs the client URLs, and whether they use TLS.
-pub(crate) fn serving_clients(config: &Config) {
+pub(crate) fn serving_clients(config: &Config, bound: &BoundAddresses) {
     info!("ready to serve client requests");
     info!("service" = "", "status" = "SERVING", "grpc service status changed");
     for url in config.listen_client_urls.iter() {
@@ -114,7 +114,7 @@ pub(crate) fn serving_clients(config: &Config) {
         } else {
             "serving client traffic insecurely; this is strongly discouraged!"
         };
-        info!("traffic" = "grpc+http", "address" = url.address(), "{message}");
+        info!("traffic" = "grpc+http", "address" = bound.of(url), "{message}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Builds a member's API and client port from its configuration.
 
-use api::{Api, BuildInfo, FeatureGate, Logins};
+use api::{Api, BuildInfo, FeatureGate, Logins, TenantMetrics};
 use config::build_info::GO_VERSION;
 use config::{Config, Error};
 use host::Handle;
@@ -49,9 +49,9 @@ pub(super) fn build_api(
     let api = Api::new(handle.clone(), limits, logins, stopping.clone())
         .with_build_info(build_info)
         .with_revision_times(ctx.time_map.clone())
+        .with_tenant_metrics(tenant_metrics(config))
         .with_startup_status(wait_reason);
     let api = if config.cluster.serves_as_learner() { api.with_serving_learner() } else { api };
-    let api = if config.cluster.hide_tenant_metrics { api.without_tenant_metrics() } else { api };
     let api = if config.cluster.divert_clients { api.with_diversion() } else { api };
     let api = if let Some(audit) = &ctx.audit { api.with_audit_log(audit.log()) } else { api };
     let has_own_ca = settings.machine_dir.is_some();
@@ -76,9 +76,7 @@ pub(super) fn build_api(
     options.tracers.clone_from(&diagnostics.tracers);
     options.hooks = api.hooks();
     let http = &config.http;
-    let mut access =
-        HttpAccessPolicy::new(http.cors.iter().collect(), http.host_whitelist.iter().collect());
-    access.refuses_other_origins = has_own_ca;
+    let access = access_policy(config);
     let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.cluster.enable_v2);
     let console = config.cluster.enable_console.then(|| ConsoleSettings {
         name: config.name.clone(),
@@ -88,9 +86,37 @@ pub(super) fn build_api(
         client_urls: config.advertise_client_urls.to_strings(),
         host_whitelist: http.host_whitelist.iter().cloned().collect(),
     });
-    let front_ends = FrontEnds { access, options, has_gateway, has_v2, console };
+    let front_ends = FrontEnds {
+        access,
+        options,
+        has_gateway,
+        has_certificate_logins: has_own_ca,
+        has_v2,
+        console,
+    };
     let (api, port) = front_ends.mount(autopilot_tasks.extend_api(api));
     (api, port.with_router(diagnostics.routes.clone()))
+}
+
+fn access_policy(Config { http, cluster, .. }: &Config) -> HttpAccessPolicy {
+    let mut origins = http.cors.clone();
+    // In a cluster with its own CA, a certificate logs in at the gateway, and a browser presents it
+    // on behalf of any page. So each origin must be named.
+    if cluster.autopilot.machine_dir.is_some() {
+        origins.remove("*");
+    }
+    HttpAccessPolicy::new(origins, http.host_whitelist.iter().collect())
+}
+
+/// Decides who sees the metrics that name users and prefixes.
+fn tenant_metrics(config: &Config) -> TenantMetrics {
+    if config.cluster.hide_tenant_metrics {
+        TenantMetrics::Hidden
+    } else if config.http.has_public_tenant_metrics {
+        TenantMetrics::Public
+    } else {
+        TenantMetrics::ForRoot
+    }
 }
 
 fn api_options(MemberContext { config, chosen, .. }: &MemberContext) -> api::Options {
