@@ -24,6 +24,9 @@ services:
       - --journal=postgres://postgres@postgres/postgres?sslmode=disable
       - --journal-cluster=compose
       - --journal-password-file=/run/secrets/journal-password
+      - --auto-compaction-retention=1h
+      - --corrupt-check-time=1h
+      - --feature-gates=InitialCorruptCheck=true,CompactHashCheck=true
       - --data-dir=/var/lib/etcd/data
       - --listen-client-urls=http://0.0.0.0:2379
       - --listen-peer-urls=http://0.0.0.0:2380

@@ -10,6 +10,7 @@ services:
       - --autopilot
       - --autopilot-founders=http://etcd1:2380,http://etcd2:2380,http://etcd3:2380
       - --initial-cluster-token=compose
+      - --auto-compaction-retention=1h
       - --data-dir=/var/lib/etcd/data
       - --listen-client-urls=http://0.0.0.0:2379
       - --listen-peer-urls=http://0.0.0.0:2380

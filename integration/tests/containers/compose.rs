@@ -52,6 +52,14 @@ impl ComposeProject {
         Err(format!("{arguments:?}: {}", String::from_utf8_lossy(&output.stderr)))
     }
 
+    /// Checks that a service's members compact their history, and look for corruption.
+    fn check_upkeep(&self, service: &str) {
+        let log = self.run(&["logs", "--no-color", service]).expect("the service has a log");
+        for setting in ["auto-compaction-retention", "corrupt-check-time-interval"] {
+            assert!(log.contains(&format!(r#""{setting}":"1h0m0s""#)), "{setting}: {log}");
+        }
+    }
+
     /// Sets the number of containers of the service `member`. Returns their client URLs.
     fn scale(&self, members: usize) -> Vec<String> {
         let scale = format!("--scale=member={members}");
@@ -91,6 +99,7 @@ fn a_compose_file_starts_three_members_on_new_or_existing_volumes() {
             assert_eq!(eventually(WAIT_MAX, "a read", read), "k0\n\nk1\n\nk2\n\n");
         }
         all.check_same_data();
+        project.check_upkeep("etcd1");
     };
     start_and_write(&ComposeProject::from_file("compose.yaml"));
 
@@ -130,6 +139,8 @@ fn a_compose_file_scales_a_journal_cluster_down_to_zero_members() {
     }
     assert_eq!(all.run(&["member", "list"]).lines().count(), 3);
     all.check_same_data();
+
+    project.check_upkeep("member");
 
     project.scale(0);
     let new = etcdctl(project.scale(1));
