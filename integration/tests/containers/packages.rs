@@ -32,7 +32,8 @@ const INIT_AS_ROOT: &str = r#"umask 077; mkdir /closed
     init $flags | grep 'etcdd join'"#;
 
 const START_WITH_EMPTY_FILE: &str = r#": > /etc/etcdd/machine/etcdd.conf
-    check=$(sed -n 's/\$\$/$/; s/^ExecStartPre=//p' /usr/lib/systemd/system/etcdd.service)
+    unit=/usr/lib/systemd/system/etcdd.service
+    check=$(sed -n 's/\$\$/$/; /MACHINE_DIR/s/^ExecStartPre=//p' $unit)
     ETCD_MACHINE_DIR=set sh -c "$check"
     ! sh -c "$check""#;
 
