@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::doctor::Report;
 use crate::large_stores::{
-    SHORT_LOG, SLOW_SNAPSHOTS, put_megabytes, start_slow_snapshot, write_past_a_trim,
+    SHORT_LOG, SLOW_SNAPSHOTS, leave_behind, put_megabytes, start_slow_snapshot, write_past_a_trim,
 };
 use crate::migration::put;
 use crate::timelines::{FENCED, force_new_cluster, wait_for_timeline};
@@ -199,6 +199,26 @@ fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
     cluster.members[1].wait_for_log(&["disk is full"]);
     put_megabytes(&cluster.members[0], 0..1);
     cluster.members[0].wait_for_log(&["writes are stalled"]);
+}
+
+#[test]
+fn a_follower_below_its_margin_takes_a_small_snapshot() {
+    harness::require_root();
+    // The default engine receives files, and any other one receives records.
+    for engine in ["lsm", "redb"] {
+        let disk = Disk::new();
+        let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
+        cluster.members[2].data_dir = disk.data_dir();
+        cluster.members[2].add_flag(format!("--backend={engine}"));
+        cluster.start_all();
+        leave_behind(&mut cluster, 2, 0);
+        disk.fill_up_to(28 << 20);
+        cluster.members[2].start();
+        cluster.members[2].wait_for_log(&["disk space is low"]);
+        cluster.members[2].wait_for_log(&["applied snapshot"]);
+        cluster.terminate(1);
+        put(&cluster.members[0], "with two members");
+    }
 }
 
 /// Writes until the member rejects writes for lack of space.

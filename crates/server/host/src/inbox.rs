@@ -163,7 +163,7 @@ impl Sink for Inbox {
         } else {
             member
                 .spool
-                .receive(source, &|| member.free_space.spare_bytes())
+                .receive(source, &|| member.free_space.bytes_for_records())
                 .map(|spool| (header, spool))
         };
         metrics.snapshots_received.end(from, received.is_ok());

@@ -199,7 +199,7 @@ impl UpkeepTasks {
     ) -> Result<impl Future<Output = Result<TaskOutput, TaskError>> + use<>, TaskError> {
         let scratch = self.config.scratch.clone().ok_or(Error::NotCapable)?;
         let free_space = Arc::clone(&self.free_space);
-        let spare_bytes = move || free_space.spare_bytes();
+        let spare_bytes = move || free_space.bytes_for_records();
         let pace = Arc::clone(&self.stores.pace);
         Ok(self.second_engine.receive(
             (from, header),

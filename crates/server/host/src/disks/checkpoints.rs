@@ -193,7 +193,7 @@ impl CheckpointTransfers {
             Ok(read) => read,
             Err(fault) => return self.report_read_fault(&mut journal, checkpoint, &fault),
         };
-        let spool = match self.spool.receive(&mut chunks, &|| self.free_space.spare_bytes()) {
+        let spool = match self.spool.receive(&mut chunks, &|| self.free_space.bytes_for_records()) {
             Ok(spool) => spool,
             Err(error) => {
                 let Some(fault) = chunks.fault().cloned() else { return Err(error.into()) };

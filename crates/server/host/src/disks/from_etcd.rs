@@ -116,7 +116,7 @@ impl EtcdSnapshotReceiver {
         let scratch = self.scratch.as_ref().ok_or(EtcdSnapshotError::NoTemporaryEngine)?;
         let EtcdSnapshotHeader { frame, marker, v2_store, is_v2_data_missing } =
             read_header(from, self.latest.identity.node, header)?;
-        let spare_bytes = || self.free_space.spare_bytes();
+        let spare_bytes = || self.free_space.bytes_for_records();
         let mut conversion = self.spool.begin_conversion()?;
         let path = conversion.store_original(source, &spare_bytes)?;
         // The block closes the file and the engine before their directory is removed.

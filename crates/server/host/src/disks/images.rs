@@ -112,7 +112,7 @@ impl ImageSnapshots {
     }
 
     fn check_space(&self, needed: u64) -> Result<(), UnreadableSnapshot> {
-        let missing_bytes = needed.saturating_sub(self.free_space.spare_bytes());
+        let missing_bytes = needed.saturating_sub(self.free_space.bytes_for_image());
         if missing_bytes == 0 {
             return Ok(());
         }

@@ -89,7 +89,7 @@ struct ExpectedCopy {
 
 impl SecondEngine {
     /// Starts [`upkeep::Task::ReceiveCopy`]: stores the incoming chunks in a new engine.
-    /// `spare_bytes` returns how many bytes can be written before disk space is low.
+    /// `spare_bytes` returns how many bytes the copy may take.
     pub(crate) fn receive<S: Fn() -> u64 + Send + 'static>(
         &self,
         origin: (NodeId, Bytes),

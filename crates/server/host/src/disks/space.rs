@@ -56,6 +56,10 @@ const LOW_SPACE_DECAY_DIVISOR: u64 = 32;
 /// example because of a quota.
 const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// The space that a received snapshot must leave free. Its installation writes a few small files
+/// before it frees the old data and the old log.
+const INSTALL_BYTES: u64 = 1 << 20;
+
 /// The value used for a disk that cannot report its free space. Such a disk counts as having
 /// unlimited space, because the member would otherwise reject all writes.
 const UNKNOWN_SPACE: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
@@ -95,15 +99,16 @@ struct WatchedDisk {
 }
 
 impl SpaceMonitor {
-    /// Creates a monitor for the disks that hold these directories, which need not exist yet. Each
-    /// disk's reserve is in the first directory on that disk. If a disk is nearly full, its reserve
-    /// is removed immediately, so that the log and the engine can be opened.
+    /// Creates a monitor for the disks that hold these directories, which need not exist yet. The
+    /// first one is the data directory. Each disk's reserve is in the first directory on that disk.
+    /// If a disk is nearly full, its reserve is removed immediately, so that the log and the engine
+    /// can be opened.
     #[must_use]
     pub fn for_directories(directories: &[PathBuf]) -> Self {
         Self::for_disks(disk::for_directories(directories))
     }
 
-    /// Creates a monitor for these disks.
+    /// Creates a monitor for these disks. The first one holds the engine and received snapshots.
     #[must_use]
     pub fn for_disks(disks: Vec<DataDisk>) -> Self {
         let mut disks = Vec::from_iter(disks.into_iter().map(WatchedDisk::new));
@@ -192,6 +197,35 @@ impl FreeSpace {
             disk.space.free.saturating_sub(disk.limits.low)
         };
         self.disks.lock().iter_mut().map(spare).min().unwrap_or(u64::MAX)
+    }
+
+    /// Returns how many bytes a received image may take. The margin and the reserve count as free:
+    /// a member that needs a snapshot accepts no entries without it, and the snapshot may be far
+    /// smaller than the data that it replaces.
+    pub(crate) fn bytes_for_image(&self) -> u64 {
+        self.with_data_disk(|disk| {
+            disk.remove_reserve_if_full();
+            disk.space.free.saturating_add(disk.reserve_size).saturating_sub(INSTALL_BYTES)
+        })
+    }
+
+    /// Returns how many bytes the records of a snapshot or a repair may take. They may need more
+    /// space in the engine than they have in transit, so they must leave free either the margin or
+    /// as much as they take.
+    pub(crate) fn bytes_for_records(&self) -> u64 {
+        self.with_data_disk(|disk| {
+            let half = disk.space.free.saturating_sub(INSTALL_BYTES) / 2;
+            disk.space.free.saturating_sub(disk.limits.low).max(half)
+        })
+    }
+
+    /// Measures the disk of the data directory, and passes it to `bytes`. Without a disk, space is
+    /// unlimited.
+    fn with_data_disk(&self, bytes: impl FnOnce(&mut WatchedDisk) -> u64) -> u64 {
+        self.disks.lock().first_mut().map_or(u64::MAX, |disk| {
+            disk.measure();
+            bytes(disk)
+        })
     }
 
     /// Counts bytes appended to the log.
@@ -375,6 +409,19 @@ mod tests {
         let before = free_space.spare_bytes();
         free.fetch_sub(1_000, Ordering::Relaxed);
         assert_eq!(free_space.spare_bytes(), before - 1_000);
+    }
+
+    #[test]
+    fn a_snapshot_may_use_the_margin_and_needs_no_space_on_the_disk_of_the_log() {
+        let directory = TempDir::new().expect("a temporary directory can be created");
+        let disks = [(21 << 20, "data"), (0, "log")].map(|(free, name)| DataDisk {
+            reserve: directory.path().join(name),
+            measure: Box::new(move || Ok(DiskSpace { free, total: 20 << 30 })),
+        });
+        let free_space = SpaceMonitor::for_disks(disks.into()).free_space();
+        assert_eq!(free_space.spare_bytes(), 0);
+        assert_eq!(free_space.bytes_for_image(), 20 << 20);
+        assert_eq!(free_space.bytes_for_records(), 10 << 20);
     }
 
     #[test]
