@@ -127,9 +127,9 @@ pub(crate) fn tag() -> Result<String, String> {
     Ok(format!("etcdd:{}", main_tag()?))
 }
 
-/// Returns the main tag: the etcd version that the image can replace, followed by etcdd's release as
-/// one rising number, such as 200 for 0.2.0. Tools such as kubeadm choose flags based on that etcd
-/// version.
+/// Returns the main tag: the etcd version that the image can replace, followed by etcdd's release
+/// as one rising number, such as 200 for 0.2.0. Tools such as kubeadm choose flags based on that
+/// etcd version.
 fn main_tag() -> Result<String, String> {
     let source = read(&workspace_root().join("crates/etcd/proto/src/version.rs"))?;
     let etcd =

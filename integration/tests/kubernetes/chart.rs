@@ -22,9 +22,6 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/cha
 /// A command prefix that keeps Helm and `kubectl` from using the user's own configuration.
 const AS_ADMIN: &str = "env HOME=/run KUBECONFIG=/etc/kubernetes/super-admin.conf";
 
-/// The commit of the last release.
-const LAST_RELEASE: &str = "d46400e";
-
 const MEMBERS: &str = "--selector=app.kubernetes.io/component=member";
 
 #[test]
@@ -75,7 +72,7 @@ fn old_and_new_releases_wait_after_losing_all_volumes() {
     };
 
     // An open release of the last chart needs no new value, and no pod restarts.
-    export_chart(LAST_RELEASE, &cluster.node.path("/run/old.tgz"));
+    export_chart(Release::V0_1_5.commit(), &cluster.node.path("/run/old.tgz"));
     let values = format!("--set=image.tag={TAG},resources.requests.memory=128Mi --wait");
     cluster.run(&format!("helm install etcd /run/old.tgz {values}"));
     let pods = format!("kubectl get pods {MEMBERS} --output=jsonpath={{..containerID}}");

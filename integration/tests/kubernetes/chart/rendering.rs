@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
-use integration::{Process, Tools};
+use integration::{Process, Release, Tools};
 use tempfile::TempDir;
 
-use super::{CHART, LAST_RELEASE, export_chart};
+use super::{CHART, export_chart};
 use crate::node::wait_for_output;
 
 /// Renders the chart with these values, which further arguments may follow. It may be open.
@@ -71,7 +71,7 @@ fn a_trusted_issuer_needs_a_trust_bundle_unless_it_is_a_root() {
 fn the_statefulset_has_the_spec_of_the_last_release() {
     let directory = TempDir::new().expect("a temporary folder");
     let old_chart = directory.path().join("old.tgz");
-    export_chart(LAST_RELEASE, &old_chart);
+    export_chart(Release::V0_1_5.commit(), &old_chart);
     let spec = |objects: Result<String, String>| {
         let objects = objects.expect("the values are valid");
         let statefulset = objects.split("\n---").find(|it| it.contains("kind: StatefulSet"));
