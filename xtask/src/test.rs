@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     // The whole `blackbox` target needs every component.
     let needs_all = |word: &&str| *word == "--all-parts" || word.ends_with("blackbox");
     let selection = if arguments.iter().any(needs_all) {
-        install("compilers java seaweedfs")?;
+        install("compilers java minio seaweedfs")?;
         "--features=parts,azure,gcs"
     } else {
         "--features=parts-in-rust --exclude=*-rocksdb --exclude=etcdd-parts-bench"

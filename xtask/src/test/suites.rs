@@ -158,8 +158,8 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "ecosystem",
         about: "client libraries, Patroni, Prometheus, PostgreSQL, S3, proxies and the browser",
         tools: "chromium client-go client-rust etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 java \
-            kubernetes node openssl pgbouncer playwright postgresql pprof prometheus proxies \
-            python python-for-s3 python-over-json seaweedfs",
+            kubernetes minio node openssl pgbouncer playwright postgresql pprof prometheus \
+            proxies python python-for-s3 python-over-json seaweedfs",
         steps: &[
             integration("blackbox", OnlyExcept(ECOSYSTEM, COMPONENTS), Release, Parallel),
             crates(PackageSet::DEFAULT, Some("postgres")),

@@ -196,10 +196,21 @@ impl Bucket {
         file: &PendingFile,
         length: u64,
     ) -> Result<(), Error> {
+        // A server may respond with 200 to a range that covers the whole object (RFC 9110), and
+        // `object_store` rejects that response.
+        if length <= CHUNK_BYTES {
+            return file.append(&self.get(name).await?);
+        }
         let path = self.path(name);
         for start in (0..length).step_by(CHUNK_BYTES as usize) {
-            let chunk = self.client.objects.get_range(&path, start..start + CHUNK_BYTES).await;
-            let chunk = chunk.map_err(self.wrap_error("read", name))?;
+            let chunk = match self.client.objects.get_range(&path, start..start + CHUNK_BYTES).await
+            {
+                // The object is too short, which the caller reports as damage.
+                Err(error) if http_status(&error) == Some(StatusCode::RANGE_NOT_SATISFIABLE) => {
+                    break;
+                }
+                chunk => chunk.map_err(self.wrap_error("read", name))?,
+            };
             file.append(&chunk)?;
             if chunk.len() as u64 != CHUNK_BYTES {
                 break;
@@ -269,7 +280,13 @@ impl Bucket {
 
     fn wrap_error(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {
         let context = format!("could not {verb} {}", self.describe(name));
-        move |error| Error::bucket(&context, &error_message(&error))
+        move |error| {
+            let mut message = error_message(&error);
+            if is_checksum_unsupported(&message) {
+                message += "; set AWS_REQUEST_CHECKSUM_CALCULATION=when_required";
+            }
+            Error::bucket(&context, &message)
+        }
     }
 }
 
@@ -285,6 +302,14 @@ fn http_status(error: &object_store::Error) -> Option<StatusCode> {
 
 fn error_message(error: &object_store::Error) -> String {
     HttpFailure::find_in(error).map_or_else(|| tls::innermost(error), HttpFailure::to_string)
+}
+
+/// Returns whether the server does not implement S3's checksum headers. Servers have no common code
+/// for that, so it is recognized by the message.
+fn is_checksum_unsupported(message: &str) -> bool {
+    let message = message.to_lowercase();
+    message.contains("checksum")
+        && ["unsupported", "not supported", "not implemented"].iter().any(|it| message.contains(it))
 }
 
 fn is_not_found(error: &object_store::Error) -> bool {

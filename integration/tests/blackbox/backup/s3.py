@@ -1,13 +1,18 @@
 """An S3 server for tests. Amazon's library botocore computes the signature that a request must have.
 
-It also plays a proxy, the services that issue credentials, and Google's and Azure's stores. It
-listens on two ports of 127.0.0.1, with and without TLS, and opens no connection itself.
+It enforces these rules of Amazon's API reference: which headers must be signed, the age of a
+signature, the hash of the payload, `Content-Length`, checksums, and the order and size of parts.
+
+It also plays a proxy, the services that issue credentials, and Google's and Azure's stores, and
+verifies Azure's Shared Key signatures. It listens on two ports of 127.0.0.1, with and without TLS,
+and opens no connection itself.
 
 Arguments: a folder with one subfolder for each bucket, a certificate and its key. A line on
 standard input, `<fault> <pattern>`, applies a fault to the next request that matches the pattern:
 
   lose   executes the request, and reports a temporary error
   hold   delays the request until the line `release` arrives
+  busy   does not execute one of Azure's batches, and reports `ServerBusy` inside the response
   <name> in ERRORS: does not execute the request, and reports this error
 
 The line `mode <name>` changes all later requests:
@@ -16,17 +21,20 @@ The line `mode <name>` changes all later requests:
   rejecting  `If-None-Match` is not implemented
   ignoring   `If-None-Match` has no effect
   unbatched  Azure's batch endpoint does not exist
+  unchecked  the `x-amz-checksum-` headers are not implemented
+  whole      a range that covers the whole object gets the status 200
 """
 
 import base64
 import hashlib
+import hmac
 import json
 import os
 import re
 import ssl
 import sys
 import threading
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -39,7 +47,11 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 ROOT = Path(sys.argv[1])
-SIGNER = S3SigV4Auth(Credentials("id", "secret"), "s3", "test-1")
+SIGNER = S3SigV4Auth(Credentials("key-id", "secret-key"), "s3", "test-1")
+AZURE_KEY = b"secret"
+# The standard headers that a Shared Key signature covers, in their order.
+AZURE_SIGNED = """content-encoding content-language content-length content-md5 content-type date
+    if-modified-since if-match if-none-match if-unmodified-since range""".split()
 NAMES_PER_PAGE = 3
 ERRORS = {
     "InternalError": 200,
@@ -49,12 +61,13 @@ ERRORS = {
     "SlowDown": 503,
 }
 ROLE = {
-    "AccessKeyId": "id",
-    "SecretAccessKey": "secret",
+    "AccessKeyId": "key-id",
+    "SecretAccessKey": "secret-key",
     "Token": "token",
     "Expiration": "2999-01-01T00:00:00Z",
 }
 uploads = {}
+blocks = {}
 faults = []
 modes = set()
 released = threading.Event()
@@ -73,8 +86,12 @@ def elements(**contents):
     return "".join(element(tag, content) for tag, content in contents.items())
 
 
-def error(status, code):
-    return status, element("Error", element("Code", code))
+def error(status, code, message=""):
+    return status, element("Error", elements(Code=code, Message=message))
+
+
+def encode(data):
+    return base64.b64encode(data).decode()
 
 
 def digest(data):
@@ -102,26 +119,44 @@ def store(file, data):
     file.write_bytes(data)
 
 
-def multipart(method, file, query, body):
+def multipart(method, file, query, headers, body):
     if "uploads" in query:
-        uploads[file.name] = {}
+        uploads[file.name] = headers["x-amz-checksum-algorithm"], {}
         # Some servers omit `Result` here.
         return 200, element("InitiateMultipartUpload", element("UploadId", file.name))
     if query["uploadId"] not in uploads:
         return error(404, "NoSuchUpload")
+    algorithm, received = uploads[query["uploadId"]]
     if method == "PUT":
-        uploads[query["uploadId"]][query["partNumber"], f'"{digest(body)}"'] = body
+        checksum = headers["x-amz-checksum-sha256"]
+        if algorithm != (checksum and "SHA256"):
+            return error(400, "InvalidRequest", "the upload was created for another checksum")
+        received[query["partNumber"], f'"{digest(body)}"', checksum] = body
         return 200, ""
-    received = uploads.pop(query["uploadId"])
+    del uploads[query["uploadId"]]
     if method == "DELETE":
         say("aborted")
         return 204, ""
-    listed = ElementTree.fromstring(body)
-    pieces = [received[part.findtext("PartNumber"), part.findtext("ETag")] for part in listed]
+    tags = "PartNumber", "ETag", "ChecksumSHA256"
+    listed = [tuple(map(part.findtext, tags)) for part in ElementTree.fromstring(body)]
+    if any(part not in received for part in listed):
+        return error(400, "InvalidPart")
+    # With checksums, the numbers must be consecutive and start at 1.
+    if [int(part[0]) for part in listed] != list(range(1, len(listed) + 1)):
+        return error(400, "InvalidPartOrder")
+    pieces = [received[part] for part in listed]
     if any(len(piece) < 5 << 20 for piece in pieces[:-1]):
         return error(400, "EntityTooSmall")
     store(file, b"".join(pieces))
     return 200, element("CompleteMultipartUploadResult", element("ETag", "whole"))
+
+
+def azure_blocks(file, query, body):
+    if query["comp"] == "block":
+        blocks[file, query["blockid"]] = body
+    else:
+        store(file, b"".join(blocks[file, block.text] for block in ElementTree.fromstring(body)))
+    return 201, ""
 
 
 def azure_listing(container, prefix):
@@ -138,16 +173,69 @@ def azure_listing(container, prefix):
 class Requests(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
-    def is_signed(self, path, query, body):
+    def check_amazon_signature(self, path, query, body):
+        """Returns the error for a request that violates Signature Version 4, if it does."""
         pattern = r"AWS4-HMAC-SHA256 Credential=(.*), ?SignedHeaders=(.*), ?Signature=(.*)"
         scope, names, signature = re.fullmatch(pattern, self.headers["authorization"]).groups()
+        sent = {name.lower() for name in self.headers}
+        required = {name for name in sent if re.fullmatch("host|content-(md5|type)|x-amz-.*", name)}
+        if unsigned := sorted(required - set(names.split(";"))):
+            return error(403, "AccessDenied", f"these headers were not signed: {unsigned}")
+        if self.headers["x-amz-content-sha256"] != digest(body):
+            return error(400, "XAmzContentSHA256Mismatch")
+        if self.headers["x-amz-security-token"] != "token":
+            return error(400, "InvalidToken")
+        signed_at = datetime.strptime(self.headers["x-amz-date"], "%Y%m%dT%H%M%S%z")
+        if abs(datetime.now(timezone.utc) - signed_at) > timedelta(minutes=15):
+            return error(403, "RequestTimeTooSkewed")
         headers = {name: self.headers[name] for name in names.split(";")}
-        headers |= {"x-amz-content-sha256": digest(body), "x-amz-security-token": "token"}
         url = f"https://{self.headers['host']}{quote(path)}"
         request = AWSRequest(self.command, url, headers, params=query)
         request.context["timestamp"] = headers["x-amz-date"]
         text = SIGNER.string_to_sign(request, SIGNER.canonical_request(request))
-        return (scope, signature) == (SIGNER.scope(request), SIGNER.signature(text, request))
+        if (scope, signature) != (SIGNER.scope(request), SIGNER.signature(text, request)):
+            return error(403, "SignatureDoesNotMatch")
+        return self.check_amazon_checksums(body)
+
+    def check_amazon_checksums(self, body):
+        """Returns the error for a wrong, missing or unsupported checksum, if there is one."""
+        if "unchecked" in modes and any("x-amz-checksum-" in name for name in self.headers):
+            return error(400, "InvalidArgument", "unsupported checksum header")
+        algorithms = {"content-md5": hashlib.md5, "x-amz-checksum-sha256": hashlib.sha256}
+        sent = {name: self.headers[name] for name in algorithms if name in self.headers}
+        if any(value != encode(algorithms[name](body).digest()) for name, value in sent.items()):
+            return error(400, "BadDigest")
+        if self.command == "PUT" and "locked" in modes and not sent:
+            return error(400, "InvalidRequest", "Object Lock requires a checksum")
+        if "x-amz-checksum-sha256" in sent:
+            self.extra["x-amz-checksum-sha256"] = sent["x-amz-checksum-sha256"]
+        return None
+
+    def check_azure_signature(self, query):
+        """Returns the error for a request with a wrong Shared Key signature, if it has one."""
+        headers = {name.lower(): value for name, value in self.headers.items()}
+        if headers.get("content-length") == "0":
+            del headers["content-length"]
+        lines = [self.command, *(headers.get(name, "") for name in AZURE_SIGNED)]
+        lines += [f"{name}:{headers[name]}" for name in sorted(headers) if name.startswith("x-ms-")]
+        lines += [f"/account{urlsplit(self.path).path}"]
+        lines += [f"{name}:{query[name]}" for name in sorted(query)]
+        signature = encode(hmac.digest(AZURE_KEY, "\n".join(lines).encode(), "sha256"))
+        if headers["authorization"] != f"SharedKey account:{signature}":
+            return error(403, "AuthenticationFailed")
+        return None
+
+    def check_authorization(self, path, query, body):
+        authorization = self.headers.get("authorization", "")
+        if authorization.startswith("AWS4"):
+            return self.check_amazon_signature(path, query, body)
+        if authorization.startswith("SharedKey"):
+            return self.check_azure_signature(query)
+        return None if authorization == "Bearer token" else error(403, "AccessDenied")
+
+    def batch_response(self, status, content=""):
+        self.extra["Content-Type"] = "multipart/mixed; boundary=b"
+        return 202, f"--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 {status}\r\n\r\n{content}\r\n--b--\r\n"
 
     def credentials(self, path, query):
         """The answer of a service that issues credentials, if the request is for one."""
@@ -173,17 +261,12 @@ class Requests(BaseHTTPRequestHandler):
         # A host with the bucket's name is left out of the path.
         bucket = "127/" if (ROOT / "127").is_dir() else ""
         file = ROOT / (bucket + path.lstrip("/"))
-        authorization = self.headers.get("authorization", "")
-        if not authorization.startswith(("AWS4", "Bearer")):
-            return error(403, "AccessDenied")
-        if authorization != "Bearer token" and not self.is_signed(path, query, body):
-            return error(403, "SignatureDoesNotMatch")
+        if self.command in ("POST", "PUT") and "content-length" not in self.headers:
+            return error(411, "MissingContentLength")
+        if refusal := self.check_authorization(path, query, body):
+            return refusal
         if not (ROOT / file.relative_to(ROOT).parts[0]).is_dir():
             return error(404, "NoSuchBucket")
-        if self.command == "PUT" and "locked" in modes:
-            checksum = base64.b64encode(hashlib.md5(body).digest()).decode()
-            if self.headers["content-md5"] != checksum:
-                return error(400, "InvalidRequest")
         if "list-type" in query:
             return listing(file, query)
         if query.get("comp") == "list":
@@ -193,9 +276,12 @@ class Requests(BaseHTTPRequestHandler):
                 return error(404, "NotFound")
             for name in re.findall(r"DELETE /(\S+)", body.decode()):
                 (ROOT / unquote(name)).unlink(missing_ok=True)
-            self.extra["Content-Type"] = "multipart/mixed; boundary=b"
-            return 202, "--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 202 Accepted\r\n\r\n\r\n--b--\r\n"
-        return multipart(self.command, file, query, body) if query else self.access(file, body)
+            return self.batch_response("202 Accepted")
+        if "comp" in query:
+            return azure_blocks(file, query, body)
+        if query:
+            return multipart(self.command, file, query, self.headers, body)
+        return self.access(file, body)
 
     def access(self, file, body):
         if self.command == "PUT":
@@ -215,6 +301,10 @@ class Requests(BaseHTTPRequestHandler):
         if "range" in self.headers:
             first, last = map(int, re.findall(r"\d+", self.headers["range"]))
             last = min(last, len(data) - 1)
+            if first > last:
+                return error(416, "InvalidRange")
+            if "whole" in modes and (first, last + 1) == (0, len(data)):
+                return 200, data
             self.extra["Content-Range"] = f"bytes {first}-{last}/{len(data)}"
             return 206, data[first : last + 1]
         return 200, data
@@ -230,7 +320,12 @@ class Requests(BaseHTTPRequestHandler):
         if fault == "hold":
             released.wait()
         with executing:
-            status, content = error(ERRORS[fault], fault) if fault in ERRORS else self.execute(body)
+            if fault == "busy":
+                status, content = self.batch_response("503 Busy", error(503, "ServerBusy")[1])
+            elif fault in ERRORS:
+                status, content = error(ERRORS[fault], fault)
+            else:
+                status, content = self.execute(body)
         if fault == "lose":
             status, content = error(503, "SlowDown")
         content = content.encode() if isinstance(content, str) else content
@@ -243,7 +338,7 @@ class Requests(BaseHTTPRequestHandler):
 
     def do_CONNECT(self):
         """Serves a tunnel to the port with TLS, and refuses all others."""
-        is_user = self.headers["proxy-authorization"] == f"Basic {base64.b64encode(b'user:word').decode()}"
+        is_user = self.headers["proxy-authorization"] == f"Basic {encode(b'user:word')}"
         is_allowed = is_user and self.path == f"127.0.0.1:{secure.server_port}"
         say(f"tunnel to {self.path}")
         self.send_response_only(200 if is_allowed else 407)

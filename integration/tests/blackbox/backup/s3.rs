@@ -1,5 +1,5 @@
 //! Tests backups in object stores. Most tests use the mock server `s3.py`, which injects faults on
-//! request, and one uses SeaweedFS.
+//! request. Two use servers that others have written: SeaweedFS and MinIO.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +11,10 @@ use super::*;
 
 /// Contains characters that URLs and XML must escape.
 const LOCATION: &str = "bucket/a b+&ü/c";
+
+/// The credentials that all S3 servers accept. `s3.py` has a copy.
+const ACCESS_KEY: &str = "key-id";
+const SECRET_KEY: &str = "secret-key";
 
 /// Starts the mock server, and makes one of its buckets the backup target.
 fn start_mock_store(fixture: &mut BackupFixture) -> Process {
@@ -51,8 +55,8 @@ fn set_service_urls(fixture: &mut BackupFixture, plain: &str, secure: &str) {
         ("NO_PROXY", "127.0.0.1".into()),
         ("AZURE_STORAGE_ACCOUNT_NAME", "account".into()),
         ("AWS_REGION", "test-1".into()),
-        ("AWS_ACCESS_KEY_ID", "id".into()),
-        ("AWS_SECRET_ACCESS_KEY", "secret".into()),
+        ("AWS_ACCESS_KEY_ID", ACCESS_KEY.into()),
+        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY.into()),
     ]);
     fixture.target = format!("s3://{LOCATION}");
 }
@@ -143,6 +147,41 @@ fn large_backups_are_saved_verified_and_pruned_with_object_lock() {
     // A copy of the objects is a valid backup directory.
     fixture.target = fixture.path(LOCATION);
     assert_eq!(fixture.numbers(), [3]);
+}
+
+#[test]
+fn checksums_can_be_turned_off_for_a_server_that_rejects_them() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    instruct(&mut server, "mode unchecked");
+    fixture.check_fails("save", "set AWS_REQUEST_CHECKSUM_CALCULATION=when_required");
+    fixture.env.push(("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required".into()));
+    make_snapshot_multipart(&fixture);
+    fixture.save("first");
+    instruct(&mut server, "mode locked");
+    fixture.check_fails("save", "Object Lock requires a checksum");
+}
+
+#[test]
+fn a_server_may_ignore_a_range_that_covers_the_whole_object() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    instruct(&mut server, "mode whole");
+    fixture.save("first");
+    make_snapshot_multipart(&fixture);
+    fixture.save("changes");
+    fixture.backup("restore restored");
+}
+
+#[test]
+fn an_object_that_ends_before_a_range_is_reported_as_damaged() {
+    let mut fixture = BackupFixture::start();
+    let _server = start_mock_store(&mut fixture);
+    make_snapshot_multipart(&fixture);
+    fixture.save("first");
+    let name = fixture.file_names(LOCATION).into_iter().find(|name| name.ends_with(".snapshot"));
+    fs::write(fixture.path(&format!("{LOCATION}/{}", name.expect("saved"))), "").expect("written");
+    fixture.check_fails("verify", "is damaged: it has 0 bytes");
 }
 
 #[test]
@@ -349,11 +388,54 @@ fn requests_go_through_the_proxy_to_a_virtual_host() {
 fn backups_work_with_google_and_azure_storage() {
     let mut fixture = BackupFixture::start();
     let _server = start_mock_store(&mut fixture);
-    for scheme in ["gs", "az"] {
-        fixture.target = format!("{scheme}://bucket/{scheme}");
+    // The first two use a token from the metadata service. The key is "secret" in Base64.
+    for (scheme, prefix, key) in [("gs", "gs", ""), ("az", "az", ""), ("az", "key", "c2VjcmV0")] {
+        fixture.target = format!("{scheme}://bucket/{prefix}");
+        fixture.env.push(("AZURE_STORAGE_ACCOUNT_KEY", key.into()));
+        make_snapshot_multipart(&fixture);
         save_and_prune(&fixture);
-        assert_eq!(fixture.file_names(&format!("bucket/{scheme}")).len(), 2);
+        assert_eq!(fixture.file_names(&format!("bucket/{prefix}")).len(), 2);
     }
+    fixture.env.push(("AZURE_STORAGE_ACCOUNT_KEY", "d3Jvbmc=".into()));
+    fixture.check_fails("list", "AuthenticationFailed");
+}
+
+#[test]
+fn unusable_google_and_azure_credentials_are_explained() {
+    let mut fixture = BackupFixture::start();
+    let _server = start_mock_store(&mut fixture);
+    let file = fixture.path(".config/gcloud/application_default_credentials.json");
+    fs::create_dir_all(fixture.path(".config/gcloud")).expect("created");
+    fs::write(&file, r#"{"type": "external_account"}"#).expect("written");
+    let unsupported = r#"the type "external_account", which is not supported"#;
+    for (scheme, name, value, expected) in [
+        ("gs", "GOOGLE_APPLICATION_CREDENTIALS", file.clone(), unsupported),
+        ("gs", "GOOGLE_SERVICE_ACCOUNT", file.clone(), unsupported),
+        ("gs", "HOME", fixture.path(""), unsupported),
+        ("az", "AZURE_CLIENT_SECRET", "secret".into(), "needs AZURE_CLIENT_ID"),
+        ("az", "AZURE_FEDERATED_TOKEN_FILE", file, "needs AZURE_CLIENT_ID"),
+    ] {
+        fixture.target = format!("{scheme}://bucket/prefix");
+        fixture.env.push((name, value));
+        fixture.check_fails("list", expected);
+        fixture.env.pop();
+    }
+    // A client ID alone selects one of the machine's managed identities.
+    fixture.env.push(("AZURE_CLIENT_ID", "id".into()));
+    fixture.save("first");
+}
+
+#[test]
+fn a_transient_error_inside_an_azure_batch_is_retried() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    fixture.target = "az://bucket/az".into();
+    fixture.save("first");
+    fixture.backup("save --full");
+    instruct(&mut server, "busy comp=batch");
+    fixture.backup("prune --keep=1");
+    server.wait_for_line("applying busy", WAIT_MAX).expect("the batch has failed once");
+    assert_eq!(fixture.file_names("bucket/az").len(), 2);
 }
 
 #[test]
@@ -373,10 +455,10 @@ fn pruning_fails_if_an_azure_server_has_no_batch_endpoint() {
 fn backups_work_with_seaweedfs() {
     let weed = std::env::var_os("ETCDD_SEAWEEDFS");
     let weed = weed.unwrap_or_else(|| installed("seaweedfs/bin/weed").into());
-    let mut fixture = BackupFixture::start();
+    let fixture = BackupFixture::start();
     let user = serde_json::json!({
         "name": "test",
-        "credentials": [{"accessKey": "id", "secretKey": "secret"}],
+        "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}],
         "actions": ["Admin", "Read", "List", "Write"],
     });
     fs::write(fixture.path("users.json"), format!(r#"{{"identities": [{user}]}}"#))
@@ -407,8 +489,28 @@ fn backups_work_with_seaweedfs() {
     shell.write_line("s3.bucket.create -name bucket");
     shell.wait_for_line("created bucket", WAIT_MAX).expect("the bucket is created");
 
-    let url = format!("http://{ip}:{}", s3.0);
-    set_service_urls(&mut fixture, &url, &url);
+    check_real_server(fixture, &format!("http://{ip}:{}", s3.0));
+}
+
+#[test]
+fn backups_work_with_minio() {
+    let (fixture, address) = (BackupFixture::start(), free_address());
+    // MinIO serves each directory in its data directory as a bucket.
+    fs::create_dir_all(fixture.path("minio/bucket")).expect("created");
+    let mut command = fixture.isolated_command(installed("minio/bin/minio"));
+    command.args(["server", "--address", &address, "minio"]);
+    command.envs([("HOME", fixture.path("")), ("TMPDIR", fixture.path(""))]);
+    command.envs([("MINIO_ROOT_USER", ACCESS_KEY), ("MINIO_ROOT_PASSWORD", SECRET_KEY)]);
+    // Without these, it listens on a second port, and asks its vendor for updates.
+    command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
+    let server = Process::spawn(&mut command, None);
+    server.wait_for_line("API: http", WAIT_MAX).expect("the server starts");
+    check_real_server(fixture, &format!("http://{address}"));
+}
+
+/// Saves, verifies and prunes backups in the bucket `bucket` of the S3 server at `url`.
+fn check_real_server(mut fixture: BackupFixture, url: &str) {
+    set_service_urls(&mut fixture, url, url);
     make_snapshot_multipart(&fixture);
     save_and_prune(&fixture);
     let mut saves = [(); 3].map(|()| Process::spawn(&mut fixture.command("save --full"), None));

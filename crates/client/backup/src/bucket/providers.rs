@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http::{HeaderValue, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use tls::Connector;
 
@@ -119,7 +119,6 @@ impl BucketOptions {
         Ok(BucketTransport {
             connector: Connector::new(&settings, &[]),
             proxies: Arc::new(matcher(proxy, no_proxy)),
-            adds_checksums: false,
         })
     }
 }
@@ -162,7 +161,13 @@ fn s3_client(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient,
         .with_config(Key::DisableBulkDelete, "true")
         .with_client_options(client_options())
         .with_retry(RETRIES)
-        .with_http_connector(BucketTransport { adds_checksums: true, ..transport });
+        .with_http_connector(transport);
+    // A bucket with Object Lock requires a checksum. The variable is the one with which Amazon's
+    // SDKs support servers that reject it.
+    let checksums = options.unchecked("AWS_REQUEST_CHECKSUM_CALCULATION");
+    if !checksums.is_some_and(|mode| mode.eq_ignore_ascii_case("when_required")) {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     for (key, value) in s3_credentials(options, region)? {
         builder = builder.with_config(key, value);
     }
@@ -276,12 +281,34 @@ fn gcs_client(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient
     ] {
         builder = value.into_iter().fold(builder, |builder, it| builder.with_config(key, it));
     }
-    let client = builder.build().map_err(build_error)?;
+    let explain = |error| unsupported_google_credentials(options).unwrap_or(build_error(error));
+    let client = builder.build().map_err(explain)?;
     Ok(ObjectStoreClient::new(
         client.credentials().clone(),
         client,
         "GOOGLE_APPLICATION_CREDENTIALS",
     ))
+}
+
+/// Returns an error if the credentials file has a type that `object_store` does not implement, such
+/// as `external_account`. The library reports that as a syntax error.
+#[cfg(feature = "gcs")]
+fn unsupported_google_credentials(options: &BucketOptions) -> Option<Error> {
+    const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
+    let names = ["GOOGLE_SERVICE_ACCOUNT", "GOOGLE_APPLICATION_CREDENTIALS"];
+    let file = match names.iter().find_map(|name| options.unchecked(name)) {
+        Some(file) => file.into(),
+        None => Path::new(options.unchecked("HOME")?).join(GCLOUD_FILE),
+    };
+    let text = go::read_input_to_string(&file).ok()?;
+    let credentials: serde_json::Value = serde_json::from_str(&text).ok()?;
+    let kind = credentials["type"].as_str()?;
+    (!matches!(kind, "service_account" | "authorized_user")).then(|| {
+        Error::new(format!(
+            "{file:?} has credentials of the type {kind:?}, which is not supported; set \
+             GOOGLE_APPLICATION_CREDENTIALS to a service account key, or use the metadata service"
+        ))
+    })
 }
 
 #[cfg(feature = "azure")]
@@ -291,6 +318,7 @@ fn azure_client(container: &str, options: &BucketOptions) -> Result<ObjectStoreC
     let account = options.first_header_safe(&["AZURE_STORAGE_ACCOUNT_NAME"])?;
     let missing = || Error::new("a target in Azure needs AZURE_STORAGE_ACCOUNT_NAME".into());
     let account = account.ok_or_else(missing)?;
+    check_azure_credentials(options)?;
     let mut builder = MicrosoftAzureBuilder::new()
         .with_account(account)
         .with_container_name(container)
@@ -312,6 +340,22 @@ fn azure_client(container: &str, options: &BucketOptions) -> Result<ObjectStoreC
     }
     let client = builder.build().map_err(build_error)?;
     Ok(ObjectStoreClient::new(client.credentials().clone(), client, "AZURE_STORAGE_ACCOUNT_KEY"))
+}
+
+/// Fails if an application's credentials are incomplete. `object_store` would ignore them, and use
+/// the machine's managed identity.
+#[cfg(feature = "azure")]
+fn check_azure_credentials(options: &BucketOptions) -> Result<(), Error> {
+    let is_set = |name: &&str| options.unchecked(name).is_some();
+    if ["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"].iter().any(is_set) {
+        return Ok(());
+    }
+    let secret = ["AZURE_FEDERATED_TOKEN_FILE", "AZURE_CLIENT_SECRET"].into_iter().find(is_set);
+    let missing = ["AZURE_CLIENT_ID", "AZURE_TENANT_ID"].into_iter().find(|name| !is_set(name));
+    match secret.zip(missing) {
+        Some((secret, missing)) => Err(Error::new(format!("{secret} needs {missing}"))),
+        None => Ok(()),
+    }
 }
 
 /// Returns the client options. Plain HTTP is allowed, but is used only if an endpoint URL specifies

@@ -11,7 +11,6 @@ use std::time::Duration;
 use std::{io, iter};
 
 use async_trait::async_trait;
-use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http::uri::Scheme;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
@@ -19,7 +18,6 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
-use md5::{Digest, Md5};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -28,6 +26,7 @@ use tls::http1::Connection;
 use tls::{Connector, Stream};
 use tokio::time::timeout;
 use tower_service::Service;
+use url::{Position, Url};
 
 use crate::store::MANIFEST_BYTES_MAX;
 
@@ -48,9 +47,6 @@ const RETRYABLE_CODES: [&str; 3] =
 pub(super) struct BucketTransport {
     pub(super) connector: Connector,
     pub(super) proxies: Arc<Matcher>,
-    /// Whether uploads get a `Content-MD5` header. A bucket with Object Lock requires a checksum,
-    /// and not all S3-compatible servers accept the newer algorithms.
-    pub(super) adds_checksums: bool,
 }
 
 impl HttpConnector for BucketTransport {
@@ -116,7 +112,7 @@ impl HttpService for BucketHttpClient {
         if url.scheme() != Some(&Scheme::HTTPS) && !self.allows_http && !is_loopback(&url) {
             return Err(failure(FATAL, format!("the URL of {} must use https", host(&url))));
         }
-        self.add_headers(&mut request).map_err(|error| failure(FATAL, error.to_string()))?;
+        add_http1_headers(&mut request).map_err(|error| failure(FATAL, error.to_string()))?;
         let response = timeout(ATTEMPT_TIMEOUT, async {
             let stream =
                 self.open_stream(&url).await.map_err(|error| self.connect_error(&error))?;
@@ -133,30 +129,9 @@ impl HttpService for BucketHttpClient {
 }
 
 impl BucketHttpClient {
-    /// Adds the headers that do not have to be signed, and reduces the URI to its path and query.
-    fn add_headers(&self, request: &mut Request<Bytes>) -> http::Result<()> {
-        let url = request.uri().clone();
-        *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
-        let mut extra_headers = vec![
-            (header::HOST, url.authority().map_or("", |it| it.as_str()).to_owned()),
-            (header::USER_AGENT, "etcdctl".to_owned()),
-        ];
-        if matches!(*request.method(), Method::POST | Method::PUT) {
-            extra_headers.push((header::CONTENT_LENGTH, request.body().len().to_string()));
-        }
-        if self.transport.adds_checksums && request.method() == Method::PUT {
-            let checksum = BASE64_STANDARD.encode(Md5::digest(request.body()));
-            extra_headers.push((header::HeaderName::from_static("content-md5"), checksum));
-        }
-        for (name, value) in extra_headers {
-            request.headers_mut().entry(name).or_insert(HeaderValue::try_from(value)?);
-        }
-        Ok(())
-    }
-
     /// Connects to the URL's host, through a proxy tunnel if one is configured for the URL.
     async fn open_stream(&self, url: &Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
-        let BucketTransport { connector, proxies, .. } = &self.transport;
+        let BucketTransport { connector, proxies } = &self.transport;
         let Some(proxy) = proxies.intercept(url) else {
             return connector.clone().call(url.clone()).await;
         };
@@ -178,6 +153,26 @@ impl BucketHttpClient {
     }
 }
 
+/// Adds the headers that `object_store` leaves to its HTTP client, and reduces the URI to its path
+/// and query. The request is already signed, so any other header could invalidate it.
+fn add_http1_headers(request: &mut Request<Bytes>) -> Result<(), Box<dyn StdError>> {
+    // The signature covers the host as the `url` crate writes it: in lower case, and without a
+    // default port.
+    let url = Url::parse(&request.uri().to_string())?;
+    *request.uri_mut() = request.uri().path_and_query().map_or("/", |it| it.as_str()).parse()?;
+    let mut extra_headers = vec![
+        (header::HOST, url[Position::BeforeHost..Position::AfterPort].to_owned()),
+        (header::USER_AGENT, "etcdctl".to_owned()),
+    ];
+    if matches!(*request.method(), Method::POST | Method::PUT) {
+        extra_headers.push((header::CONTENT_LENGTH, request.body().len().to_string()));
+    }
+    for (name, value) in extra_headers {
+        request.headers_mut().entry(name).or_insert(HeaderValue::try_from(value)?);
+    }
+    Ok(())
+}
+
 async fn send_request(
     stream: TokioIo<Box<dyn Stream>>,
     request: Request<Bytes>,
@@ -188,23 +183,45 @@ async fn send_request(
 
 /// Converts an error response or an incomplete listing to an error.
 fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError> {
-    let status = response.status();
-    let is_listing = url.query().is_some_and(|query| query.contains("list-type=2"));
-    if status.is_success() && !is_listing {
-        return Ok(());
+    let has_parameter = |text| url.query().unwrap_or_default().split('&').any(|it| it == text);
+    let body = || String::from_utf8_lossy(response.body());
+    if !response.status().is_success() {
+        return Err(status_error(response.status(), &body()));
     }
-    let xml = String::from_utf8_lossy(response.body());
-    if status.is_success() {
-        // `object_store` accepts any document as a listing, and treats a missing continuation token
-        // as its end. Without this check, backups could be overlooked.
+    if has_parameter("comp=batch") {
+        return check_batch(&body());
+    }
+    // `object_store` accepts any document as a listing, and treats a missing continuation token as
+    // its end. Without this check, backups could be overlooked.
+    let is_complete = if has_parameter("list-type=2") {
+        let xml = body();
         let is_truncated = xml_element(&xml, "IsTruncated") == "true"
             && xml_element(&xml, "NextContinuationToken").is_empty();
-        if is_truncated || !xml.contains("ListBucket") {
-            return Err(failure(FATAL, "the answer is not a complete listing".to_owned()));
-        }
-        return Ok(());
+        !is_truncated && xml.contains("ListBucket")
+    } else {
+        !has_parameter("comp=list") || body().contains("EnumerationResults")
+    };
+    if is_complete {
+        Ok(())
+    } else {
+        Err(failure(FATAL, "the answer is not a complete listing".to_owned()))
     }
-    let [code, message] = ["Code", "Message"].map(|name| xml_element(&xml, name));
+}
+
+/// Checks the response inside one of Azure's batch responses, which `object_store` never retries.
+/// Each batch of this crate deletes a single object.
+fn check_batch(body: &str) -> Result<(), HttpError> {
+    let status = body.lines().find_map(|line| line.strip_prefix("HTTP/1.1 ")?.get(..3));
+    match status.and_then(|digits| digits.parse::<StatusCode>().ok()) {
+        Some(status) if status.is_success() => Ok(()),
+        Some(status) => Err(status_error(status, body)),
+        None => Err(failure(FATAL, "the batch response contains no status".to_owned())),
+    }
+}
+
+/// Builds the error for a failure status. `xml` is the server's error document.
+fn status_error(status: StatusCode, xml: &str) -> HttpError {
+    let [code, message] = ["Code", "Message"].map(|name| xml_element(xml, name));
     let is_retryable = RETRYABLE_CODES.contains(&code)
         || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS)
         || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED);
@@ -213,7 +230,7 @@ fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError
         format!("{description}: {}", go::escape(text))
     });
     let failure = HttpFailure { status: Some(status), code: code.to_owned(), message: description };
-    Err(HttpError::new(if is_retryable { RETRYABLE } else { FATAL }, failure))
+    HttpError::new(if is_retryable { RETRYABLE } else { FATAL }, failure)
 }
 
 /// Returns the text of the first XML element with this name, or an empty string.
@@ -233,8 +250,6 @@ fn is_loopback(url: &Uri) -> bool {
 
 #[cfg(test)]
 mod tests {
-    //! Covers responses that the mock server of the black-box tests never sends.
-
     use super::*;
 
     #[test]
@@ -244,5 +259,38 @@ mod tests {
         assert!(accepts("<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"));
         assert!(!accepts("<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"));
         assert!(!accepts("<html><body>Sign in</body></html>"));
+    }
+
+    #[test]
+    fn a_web_page_is_not_accepted_as_a_response_from_azure() {
+        for url in ["/container?restype=container&comp=list", "/container?comp=batch"] {
+            let page = Response::new("<html><body>Sign in</body></html>".into());
+            assert!(check_response(&Uri::from_static(url), &page).is_err(), "{url}");
+        }
+    }
+
+    #[test]
+    fn the_status_inside_a_batch_response_decides_whether_it_is_retried() {
+        for (status, expected) in
+            [("202 Accepted", None), ("503 Busy", Some(RETRYABLE)), ("403 Forbidden", Some(FATAL))]
+        {
+            let body = format!("--b\r\nContent-ID: 0\r\n\r\nHTTP/1.1 {status}\r\n\r\n--b--\r\n");
+            let url = Uri::from_static("/container?restype=container&comp=batch");
+            let error = check_response(&url, &Response::new(body.into())).err();
+            assert_eq!(error.map(|error| error.kind()), expected, "{status}");
+        }
+    }
+
+    #[test]
+    fn the_host_header_is_the_one_that_was_signed() {
+        for (url, signed) in [
+            ("https://127.0.0.1:443/bucket", "127.0.0.1"),
+            ("http://LocalHost:9000/bucket", "localhost:9000"),
+            ("http://[0::1]:80/bucket", "[::1]"),
+        ] {
+            let mut request = Request::get(url).body(Bytes::new()).unwrap();
+            add_http1_headers(&mut request).unwrap();
+            assert_eq!(request.headers()[header::HOST], signed);
+        }
     }
 }
