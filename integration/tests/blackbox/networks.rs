@@ -1,8 +1,9 @@
 //! Tests members behind real HTTP proxies, and unusual but valid forms of addresses and URLs.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddrV4, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
 
@@ -149,31 +150,122 @@ fn a_bare_port_means_localhost_and_flags_may_precede_the_start_subcommand() {
     }
 }
 
+/// Starts a forward proxy that requires a password, and returns its URL. It serves `CONNECT` only
+/// for the keys of `routes`, and connects to their values instead.
+fn start_forward_proxy(routes: BTreeMap<String, String>) -> String {
+    let listener = TcpListener::bind(free_address()).expect("the address is free");
+    let url = format!("http://user:secret@{}", listener.local_addr().expect("it is bound"));
+    let serve = move |client: TcpStream, routes: BTreeMap<String, String>| -> io::Result<()> {
+        let (mut reader, mut head) = (BufReader::new(&client), String::new());
+        while reader.read_line(&mut head)? > 2 {}
+        let target = head.strip_prefix("CONNECT ").and_then(|rest| rest.split(' ').next());
+        let route = target.and_then(|target| routes.get(target));
+        let Some(route) = route.filter(|_| head.contains("dXNlcjpzZWNyZXQ=")) else {
+            return (&client).write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n");
+        };
+        let server = TcpStream::connect(route)?;
+        (&client).write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
+        let copy = |mut from: &TcpStream, mut to: &TcpStream| {
+            // Either side may reset its connection.
+            drop(io::copy(&mut from, &mut to));
+            drop([from, to].map(|socket| socket.shutdown(Shutdown::Both)));
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| copy(&server, &client));
+            copy(&client, &server);
+        });
+        Ok(())
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let routes = routes.clone();
+            // The client sees an error as a closed connection.
+            thread::spawn(move || serve(client, routes));
+        }
+    });
+    url
+}
+
+/// Gives the members these peer URLs and this environment variable. They keep their listeners.
+fn advertise_peer_urls(cluster: &mut Cluster, urls: &[String], variable: &str) {
+    for (member, url) in cluster.members.iter_mut().zip(urls) {
+        let address = member.peer_url.split_once("://").expect("a URL").1;
+        let scheme = url.split_once("://").expect("a URL").0;
+        member.add_flag(format!("--listen-peer-urls={scheme}://{address}"));
+        member.peer_url.clone_from(url);
+        member.set_launcher(&["env", variable]);
+    }
+    let flag = format!("--initial-cluster={}", cluster.initial_cluster());
+    cluster.members.iter_mut().for_each(|member| member.add_flag(flag.clone()));
+}
+
+#[test]
+fn peers_that_only_a_proxy_reaches_migrate_from_etcd() {
+    let etcd = Server::at(Tools::installed().etcd("3.7"));
+    let mut cluster = Cluster::prepare(&etcd, 3, &["--peer-auto-tls"]);
+    // The local port of a connection is reserved, and refuses connections. 0.0.0.0 reaches this
+    // machine, but is not exempt from proxies, as a loopback address would be.
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let reserve = || TcpStream::connect(listener.local_addr()?);
+    let reserved = [(); 3].map(|()| reserve().expect("the backlog has room"));
+    let closed =
+        reserved.each_ref().map(|it| format!("0.0.0.0:{}", it.local_addr().expect("bound").port()));
+    let listening = cluster.members.iter().map(|member| member.peer_url.replace("http://", ""));
+    let proxy = start_forward_proxy(closed.iter().cloned().zip(listening).collect());
+    let urls = closed.map(|address| format!("https://{address}"));
+    advertise_peer_urls(&mut cluster, &urls, &format!("HTTPS_PROXY={proxy}"));
+    cluster.start_etcd();
+
+    let check = |no_proxy: &str| {
+        let mut command = Command::new(Server::under_test().sibling("etcdctl"));
+        command.env("HTTPS_PROXY", &proxy).env("NO_PROXY", no_proxy);
+        command.args(["migrate", "check", "--endpoints", &cluster.members[0].client_url]);
+        let output = command.arg("--data-dir").arg(&cluster.members[0].data_dir).output();
+        String::from_utf8(output.expect("etcdctl runs").stdout).expect("it prints text")
+    };
+    let report = check("0.0.0.0");
+    assert_eq!(report.matches("problem: this machine cannot dial").count(), 3, "{report}");
+    let report = check("other.invalid");
+    assert!(report.contains("ok: etcd and etcdd can use all peer URLs"), "{report}");
+
+    for member in &mut cluster.members {
+        member.restart_as(Server::under_test());
+        put(member, "a");
+    }
+    cluster.wait_for_same_hashes();
+}
+
+#[test]
+fn a_proxy_is_used_only_for_the_peers_that_cannot_be_dialed_directly() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
+    // The resolver accepts a loopback address as one number, which is not exempt from proxies.
+    let as_number = |address: &str| {
+        let address = address.parse::<SocketAddrV4>().expect("an IPv4 address");
+        format!("{}:{}", address.ip().to_bits(), address.port())
+    };
+    let [direct, hidden] = [0, 1].map(|it| cluster.members[it].peer_url.replace("http://", ""));
+    let closed = as_number(&free_address());
+    let proxy = start_forward_proxy([(closed.clone(), hidden)].into());
+    let urls = [as_number(&direct), closed].map(|address| format!("http://{address}"));
+    advertise_peer_urls(&mut cluster, &urls, &format!("HTTP_PROXY={proxy}"));
+    cluster.start_all();
+    for member in &mut cluster.members {
+        member.wait_for_log(&["established TCP streaming connection with remote peer"]);
+    }
+}
+
 #[test]
 fn etcdctl_obeys_https_proxy_and_no_proxy() {
     let (cluster, port) = local_member();
-    let listener = TcpListener::bind(free_address()).expect("the address is free");
-    let proxy = format!("http://user:secret@{}", listener.local_addr().expect("it is bound"));
-    let connecting = thread::spawn(move || -> io::Result<String> {
-        let (mut client, mut head) = (BufReader::new(listener.accept()?.0), String::new());
-        while client.read_line(&mut head)? > 2 {}
-        client.get_mut().write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
-        let member = TcpStream::connect(("127.0.0.1", port))?;
-        let (mut responses, mut back) = (member.try_clone()?, client.get_ref().try_clone()?);
-        thread::spawn(move || io::copy(&mut responses, &mut back));
-        // The client may reset the connection once it has its response.
-        drop(io::copy(&mut client, &mut &member));
-        Ok(head)
-    });
+    let route = ("member.invalid:2379".to_owned(), format!("127.0.0.1:{port}"));
+    let proxy = start_forward_proxy([route].into());
     let put = |endpoint: &str, exceptions: &str| {
         let mut command = Command::new(cluster.own_etcdctl().path);
         command.env("HTTPS_PROXY", &proxy).env("NO_PROXY", exceptions);
         succeed(command.args(["--endpoints", endpoint, "put", "a", "1"]));
     };
     put("member.invalid:2379", "other.invalid");
-    let head = connecting.join().expect("it does not panic").expect("the proxy works");
-    assert!(head.starts_with("CONNECT member.invalid:2379 ") && head.contains("dXNlcjpzZWNyZXQ="));
-    // The proxy has stopped, so this works only through `NO_PROXY`. The address reaches the local
+    // The proxy refuses this address, so it works only through `NO_PROXY`. It reaches the local
     // machine, but is not a loopback address.
     put(&format!("0.0.0.0:{port}"), "0.0.0.0");
 }

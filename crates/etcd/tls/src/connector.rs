@@ -16,7 +16,7 @@ use http::Uri;
 use http::uri::Scheme;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -29,9 +29,10 @@ use tokio::task::JoinSet;
 use tokio::time;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
+use urls::Url;
 
 use crate::go_messages::{HandshakeFailure, in_words};
-use crate::proxy::{ProxyRules, tunnel_uri};
+use crate::proxy::{ProxyRules, direct_or_proxied, open_tunnel};
 use crate::reloading::Reloading;
 use crate::revocations::{Revocable, Revocations};
 use crate::secured::Secured;
@@ -153,7 +154,16 @@ impl Connector {
     /// client does. `NO_PROXY` lists the exceptions.
     #[must_use]
     pub fn with_proxy_of_environment(self) -> Self {
-        Self { proxy: ProxyRules::from_env(), ..self }
+        Self { proxy: ProxyRules::for_clients(), ..self }
+    }
+
+    /// Makes the [`Service`] implementation, [`connect_url`](Self::connect_url) and
+    /// [`connect_port`](Self::connect_port) fall back to a proxy if they cannot reach a peer
+    /// directly. As in etcd, the URL's scheme selects `HTTPS_PROXY` or `HTTP_PROXY`, and `NO_PROXY`
+    /// lists the exceptions.
+    #[must_use]
+    pub fn with_peer_proxy(self) -> Self {
+        Self { proxy: ProxyRules::for_peers(), ..self }
     }
 
     /// Skips hostname verification, like PostgreSQL's `verify-ca` mode. This is safe only if the CA
@@ -200,6 +210,43 @@ impl Connector {
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Secured<TcpStream>> {
         let stream = self.connect_plain(host, port).await?;
         self.over(stream, host).await
+    }
+
+    /// Connects to a member's TCP URL, with TLS if its scheme requires that. If there is an
+    /// `address`, it is used instead of resolving the URL's host.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`connect`](Self::connect).
+    pub async fn connect_url(
+        &self,
+        url: &Url,
+        address: Option<IpAddr>,
+    ) -> io::Result<Box<dyn Stream>> {
+        let host = address.map_or_else(|| url.host().to_owned(), |address| address.to_string());
+        let proxy = self.proxy.proxy_for(&http_scheme(url), url.host(), url.port());
+        self.open_tcp(&host, url.port(), proxy, url.is_secure().then(|| url.host())).await
+    }
+
+    /// Connects without TLS to a port of the URL's host, on the same route as
+    /// [`connect_url`](Self::connect_url).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the host is unreachable.
+    pub async fn connect_port(&self, url: &Url, port: u16) -> io::Result<Box<dyn Stream>> {
+        let proxy = self.proxy.proxy_for(&http_scheme(url), url.host(), port);
+        self.open_tcp(url.host(), port, proxy, None).await
+    }
+
+    /// Like [`connect`](Self::connect), but uses the proxy if there is one.
+    pub(crate) async fn connect_through_proxy(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> io::Result<Secured<Box<dyn Stream>>> {
+        let proxy = self.proxy.proxy_for(&Scheme::HTTPS, host, port);
+        self.over(self.open_tcp(host, port, proxy, None).await?, host).await
     }
 
     /// Connects without TLS to `host`, which is a DNS name or an IP address.
@@ -315,36 +362,45 @@ impl Connector {
                 let reason = os_error_message(&error);
                 ConnectError::dial(error.kind(), format!("dial unix {}: {reason}", path.display()))
             })?;
-            return if is_secure {
-                Ok(self.close_on_revocation(self.over(stream, host).await?))
-            } else {
-                Ok(Box::new(stream))
-            };
+            return self.secure(stream, is_secure.then_some(host)).await;
         }
         let port = uri.port_u16().unwrap_or(if is_secure { HTTPS_PORT } else { HTTP_PORT });
-        if let Some((proxy, server)) = self.proxy.proxy_for(host, port).zip(tunnel_uri(host, port))
-        {
-            let direct = Self { proxy: ProxyRules::default(), ..self.clone() };
-            let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
-            if let Some(credentials) = proxy.basic_auth() {
-                tunnel = tunnel.with_auth(credentials.clone());
-            }
-            let stream = tunnel.call(server).await.map_err(|error| {
-                let cause = ConnectError::of(&error);
-                let message = format!("proxy {}: {cause}", proxy.uri());
-                io::Error::other(ConnectError { message, ..cause })
-            })?;
-            let stream = stream.into_inner();
-            return if is_secure {
-                Ok(self.close_on_revocation(self.over(stream, host).await?))
-            } else {
-                Ok(stream)
-            };
-        }
-        if is_secure {
-            Ok(self.close_on_revocation(self.connect(host, port).await?))
+        let proxy = self.proxy.proxy_for(uri.scheme().unwrap_or(&Scheme::HTTP), host, port);
+        self.open_tcp(host, port, proxy, is_secure.then_some(host)).await
+    }
+
+    /// Connects to `host`, directly or through `proxy`. If there is a `tls_host`, also performs a
+    /// TLS handshake, and verifies the certificate for that name.
+    async fn open_tcp(
+        &self,
+        host: &str,
+        port: u16,
+        proxy: Option<Intercept>,
+        tls_host: Option<&str>,
+    ) -> io::Result<Box<dyn Stream>> {
+        // Each route includes the handshake, because some firewalls accept every TCP connection.
+        let direct = async { self.secure(self.connect_plain(host, port).await?, tls_host).await };
+        let Some(proxy) = proxy else { return direct.await };
+        let proxied = async {
+            let to_proxy = Self { proxy: ProxyRules::default(), ..self.clone() };
+            self.secure(open_tunnel(to_proxy, &proxy, host, port).await?, tls_host).await
+        };
+        if self.proxy.prefers_direct {
+            Box::pin(direct_or_proxied(direct, proxied)).await
         } else {
-            Ok(Box::new(self.connect_plain(host, port).await?))
+            proxied.await
+        }
+    }
+
+    /// Performs the TLS handshake if there is a `tls_host`.
+    async fn secure(
+        &self,
+        stream: impl Stream + 'static,
+        tls_host: Option<&str>,
+    ) -> io::Result<Box<dyn Stream>> {
+        match tls_host {
+            Some(host) => Ok(self.close_on_revocation(self.over(stream, host).await?)),
+            None => Ok(Box::new(stream)),
         }
     }
 
@@ -390,6 +446,10 @@ impl Service<Uri> for Connector {
         let connector = self.clone();
         Box::pin(async move { connector.open(&uri).await.map(TokioIo::new) })
     }
+}
+
+fn http_scheme(url: &Url) -> Scheme {
+    if url.is_secure() { Scheme::HTTPS } else { Scheme::HTTP }
 }
 
 /// A DNS resolver that returns the same addresses for every name.

@@ -38,7 +38,8 @@ impl Expiry {
     /// Returns an error if the host is unreachable, or if the handshake fails.
     pub async fn of_server(settings: &Settings, host: &str, port: u16) -> io::Result<Vec<Self>> {
         let settings = Settings { trusts_any_server: true, ..settings.clone() };
-        let stream = Connector::new(&settings, &[]).connect(host, port).await?;
+        let connector = Connector::new(&settings, &[]).with_proxy_of_environment();
+        let stream = connector.connect_through_proxy(host, port).await?;
         let (_, connection) = stream.get_ref();
         Self::from_chain(connection.peer_certificates().unwrap_or_default())
             .map_err(io::Error::other)

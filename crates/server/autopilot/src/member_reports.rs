@@ -133,6 +133,7 @@ async fn collect_within(
     let config = &pilot.config;
     let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout())
+        .with_peer_proxy()
         .with_revocations(Some(&pilot.listeners.outbound));
     let mut members = Vec::from_iter(pilot.registry_and_members().1.current.values().cloned());
     members.sort_by(|left, right| left.name.cmp(&right.name));

@@ -67,13 +67,8 @@ impl PeerHttpClient<'_> {
             let request = Request::builder().method(method).uri(path);
             let request =
                 request.header(header::HOST, url.address()).body(body.unwrap_or_default())?;
-            let host = address.map_or_else(|| url.host().to_owned(), |address| address.to_string());
-            let stream = connector.connect_plain(&host, url.port()).await?;
-            let connection = if url.is_secure() {
-                Connection::over(TokioIo::new(connector.over(stream, url.host()).await?)).await?
-            } else {
-                Connection::over(TokioIo::new(stream)).await?
-            };
+            let stream = connector.connect_url(url, address).await?;
+            let connection = Connection::over(TokioIo::new(stream)).await?;
             connection.exchange(request, RESPONSE_BYTES_MAX).await
         };
         let response = timeout(time_limit, exchange).await.map_err(|_| "timed out".to_owned())?;
@@ -110,7 +105,9 @@ pub(crate) fn json_response(result: Result<impl Serialize, Status>) -> (StatusCo
 pub(crate) fn enrolment_connector(trusted: Option<&Path>) -> Connector {
     let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
     let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };
-    Connector::new(&settings, &[ENROLMENT_ALPN]).with_connect_timeout(CONNECT_TIMEOUT)
+    Connector::new(&settings, &[ENROLMENT_ALPN])
+        .with_connect_timeout(CONNECT_TIMEOUT)
+        .with_peer_proxy()
 }
 
 pub(crate) fn enrolment_client<'a>(connector: &'a Connector, url: &'a Url) -> PeerHttpClient<'a> {

@@ -12,8 +12,8 @@ use axum::body::Body;
 use futures_util::future::join_all;
 use pki::{MachineCredential, MachineDir};
 use serde::{Deserialize, Serialize};
+use tls::Connector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -108,17 +108,20 @@ pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<PortProb
         (parse(&new_credential.peer_url)?, parse(&machine.peer_url)?, banner(&new_credential));
     // A machine's client port is one below its peer port.
     let (peer_port, client_port, former_client_port) = tokio::join!(
-        probe_port(new_url.host(), new_url.port(), &expected_banner),
-        probe_port(new_url.host(), new_url.port().saturating_sub(1), &expected_banner),
-        probe_port(old_url.host(), old_url.port().saturating_sub(1), &expected_banner)
+        probe_port(&new_url, new_url.port(), &expected_banner),
+        probe_port(&new_url, new_url.port().saturating_sub(1), &expected_banner),
+        probe_port(&old_url, old_url.port().saturating_sub(1), &expected_banner)
     );
     Ok(PortProbeResults { peer_port, client_port, former_client_port })
 }
 
-/// Connects to a port, and returns an error message unless it sends the `expected` banner.
-async fn probe_port(host: &str, port: u16, expected: &str) -> Option<String> {
+/// Connects to a port of the URL's host, and returns an error message unless it sends the
+/// `expected` banner.
+async fn probe_port(url: &Url, port: u16, expected: &str) -> Option<String> {
     let mut received = vec![0; expected.len()];
-    let reading = async { TcpStream::connect((host, port)).await?.read_exact(&mut received).await };
+    let connector = Connector::new(&tls::Settings::default(), &[]).with_peer_proxy();
+    let reading =
+        async { connector.connect_port(url, port).await?.read_exact(&mut received).await };
     match timeout(PROBE_TIMEOUT, reading).await {
         Ok(Ok(_)) if received == expected.as_bytes() => None,
         Ok(Ok(_)) => Some("another process responds on this port".to_owned()),

@@ -85,7 +85,8 @@ impl<'a> PeerDialer<'a> {
         let local_address = config.local_address();
         let connector = Connector::new(tls, &[b"http/1.1"])
             .with_connect_timeout(config.connect_timeout())
-            .with_local_address(local_address);
+            .with_local_address(local_address)
+            .with_peer_proxy();
         Self { connector, transport, tls, local_address, timeout: config.connect_timeout() }
     }
 
@@ -331,12 +332,8 @@ async fn request(
     dialer: &PeerDialer<'_>,
 ) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
     match url.scheme() {
-        Scheme::Http => {
-            let stream = dialer.connector.connect_plain(url.host(), url.port()).await;
-            send_request(stream.map_err(to_peer_error)?, url, path, body).await
-        }
-        Scheme::Https => {
-            let stream = dialer.connector.connect(url.host(), url.port()).await;
+        Scheme::Http | Scheme::Https => {
+            let stream = dialer.connector.connect_url(url, None).await;
             send_request(stream.map_err(to_peer_error)?, url, path, body).await
         }
         Scheme::Unix | Scheme::Unixs => {

@@ -28,6 +28,7 @@ pub(crate) fn connector(
     Connector::new(security, &[b"http/1.1"])
         .with_connect_timeout(timeout)
         .with_local_address(local_address)
+        .with_peer_proxy()
 }
 
 /// Why a connection could not be opened.

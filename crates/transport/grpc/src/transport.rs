@@ -52,6 +52,7 @@ impl Grpc {
             Connector::new(tls_settings, &[protocol])
                 .with_connect_timeout(options.connect_timeout)
                 .with_local_address(options.local_address)
+                .with_peer_proxy()
                 .with_revocations(revocations)
         };
         let dialer = GrpcDialer {

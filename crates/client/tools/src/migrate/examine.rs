@@ -7,6 +7,9 @@ use hyper::StatusCode;
 use proto::V2_DEPTH_MAX;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use serde_json::Value;
+use tls::Connector;
+use tokio::time::timeout;
+use urls::Url;
 
 use super::findings::{
     MemberFacts, MigrationFacts, MigrationFinding, MigrationSeverity, V2Keys, evaluate,
@@ -106,7 +109,30 @@ async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions)
         software: member.software.clone(),
         status: member.connection.as_ref().map(|connection| connection.status.clone()),
         v2_keys: v2,
+        dial_error: match member.connection {
+            Some(_) => dial_error(&member.list_entry.peer_urls, options).await,
+            None => None,
+        },
     }
+}
+
+/// Dials a member's peer URLs as etcdd does, and returns the error if none of them is reachable.
+/// There is no TLS handshake, because `etcdctl` has no peer certificate.
+async fn dial_error(peer_urls: &[String], options: &MigrateOptions) -> Option<String> {
+    let connector = Connector::new(&tls::Settings::default(), &[]).with_peer_proxy();
+    let mut errors = Vec::new();
+    for url in peer_urls.iter().filter_map(|url| url.parse::<Url>().ok()) {
+        // The path of a Unix socket is relative to the member's working directory.
+        if url.is_unix() || url.is_quic() {
+            return None;
+        }
+        match timeout(options.http_timeout, connector.connect_port(&url, url.port())).await {
+            Ok(Ok(_)) => return None,
+            Ok(Err(error)) => errors.push(error.to_string()),
+            Err(_) => errors.push(format!("dial tcp {}: i/o timeout", url.address())),
+        }
+    }
+    (!errors.is_empty()).then(|| errors.join("; "))
 }
 
 fn parse_v2_listing(response: Result<(StatusCode, String), QueryError>) -> V2Keys {

@@ -108,6 +108,8 @@ pub(super) struct MemberFacts {
     pub(super) v2_keys: V2Keys,
     /// The body of the `/metrics` response. Empty if the member does not respond.
     pub(super) metrics: Result<String, QueryError>,
+    /// Why this machine reaches none of the peer URLs, although the member responds to clients.
+    pub(super) dial_error: Option<String>,
 }
 
 /// The result of listing a member's v2 keys.
@@ -137,7 +139,10 @@ pub(super) fn evaluate(facts: &MigrationFacts) -> Vec<MigrationFinding> {
         (check_apply_rules(facts), "authentication and the patch releases of etcd need no change"),
         (check_v2(members), "no etcd serves the v2 API"),
         (check_membership(members), "the voters keep a quorum while one is replaced"),
-        (check_peer_urls(members), "etcd and etcdd can use all peer URLs"),
+        (
+            [check_peer_urls(members), check_dialing(facts)].concat(),
+            "etcd and etcdd can use all peer URLs",
+        ),
     ];
     let findings_or_ok = |(findings, text): (Vec<MigrationFinding>, &str)| {
         if findings.is_empty() { vec![ok(text.to_owned())] } else { findings }
@@ -374,6 +379,26 @@ fn check_peer_urls(members: &[MemberFacts]) -> Vec<MigrationFinding> {
         })
     };
     members.iter().filter_map(finding).collect()
+}
+
+/// Reports the running members whose peer port this machine cannot reach.
+fn check_dialing(facts: &MigrationFacts) -> Vec<MigrationFinding> {
+    let members = facts.members.iter();
+    let failures =
+        Vec::from_iter(members.filter_map(|member| Some((member, member.dial_error.as_ref()?))));
+    // Only `--data-dir`, which gives the free space, shows that this is a member's machine. A
+    // member never dials itself, so it takes two failures to prove that one is a peer's.
+    let is_proven = facts.free_bytes.is_some() && failures.len() > 1;
+    let finding = |(member, error): (&MemberFacts, &String)| {
+        let text = format!(
+            "this machine cannot dial {} ({}): run the check on another member's machine, with \
+             etcd's HTTPS_PROXY, HTTP_PROXY and NO_PROXY",
+            member.display_name(),
+            go::escape(error)
+        );
+        if is_proven { problem(text) } else { warning(text) }
+    };
+    failures.into_iter().map(finding).collect()
 }
 
 fn check_disk_space(facts: &MigrationFacts) -> MigrationFinding {

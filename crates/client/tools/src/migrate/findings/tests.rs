@@ -16,6 +16,7 @@ fn cluster(version: &str) -> MigrationFacts {
         status: Some(StatusResponse { db_size: 1_000, ..StatusResponse::default() }),
         v2_keys: V2Keys::NotServed,
         metrics: Ok(String::new()),
+        dial_error: None,
     };
     MigrationFacts {
         members: (1..=3).map(member).collect(),
@@ -84,6 +85,24 @@ fn migration_blockers_are_reported_as_problems() {
         facts.members[0].list_entry.peer_urls = vec!["no URL".to_owned()];
     });
     assert_found(problem, "disk space", |facts| facts.free_bytes = Some(2_999));
+}
+
+#[test]
+fn unreachable_peer_ports_block_a_migration_only_if_a_member_needs_them() {
+    let block = |facts: &mut MigrationFacts, count| {
+        for member in &mut facts.members[..count] {
+            member.dial_error = Some("i/o timeout".to_owned());
+        }
+    };
+    let expected = "cannot dial member 1 (m1) (i/o timeout)";
+    assert_found(MigrationSeverity::Problem, expected, |facts| block(facts, 2));
+    // Behind NAT, a machine may be unable to reach its own advertised address.
+    assert_found(MigrationSeverity::Warning, expected, |facts| block(facts, 1));
+    // An operator's workstation need not reach any peer port.
+    assert_found(MigrationSeverity::Warning, expected, |facts| {
+        facts.free_bytes = None;
+        block(facts, 3);
+    });
 }
 
 #[test]
