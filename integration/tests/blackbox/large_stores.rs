@@ -1,12 +1,13 @@
 //! Tests catch-up, snapshot transfer and compaction with large stores. Their cost must depend on
 //! the size of the change, not on the size of the store.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::iter;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use harness::until;
@@ -72,21 +73,36 @@ fn a_follower_and_a_former_leader_that_miss_80_mb_catch_up_from_the_log() {
     });
 }
 
+/// Makes a member catch up through a snapshot of 30 MB, whose connections each get `fault` after
+/// 12 MiB. Returns the cluster, and the leader's index in `members`.
+fn catch_up_despite(fault: ConnectionFault) -> (Cluster, usize) {
+    let mut cluster = Cluster::start_with(3, &SHORT_LOG);
+    let leader = leave_behind(&mut cluster, 2, 30);
+    let (member, hidden) = (&mut cluster.members[2], free_address());
+    member.remove_flags("--listen-peer-urls");
+    member.add_flag(format!("--listen-peer-urls=http://{hidden}"));
+    forward_until_fault(member.peer_url.trim_start_matches("http://"), hidden, 12 << 20, fault);
+    member.start();
+    assert_eq!(count_lines(member, "receiving database snapshot"), 1);
+    cluster.wait_for_same_hashes();
+    (cluster, leader)
+}
+
 #[test]
 fn a_file_snapshot_resumes_across_broken_connections() {
     retry_if_flaky(|| {
-        let mut cluster = Cluster::start_with(3, &SHORT_LOG);
-        let leader = leave_behind(&mut cluster, 2, 30);
-        let (member, hidden) = (&mut cluster.members[2], free_address());
-        member.remove_flags("--listen-peer-urls");
-        member.add_flag(format!("--listen-peer-urls=http://{hidden}"));
-        forward_and_break(member.peer_url.trim_start_matches("http://"), hidden, 12 << 20);
-        member.start();
-        assert_eq!(count_lines(member, "receiving database snapshot"), 1);
-        cluster.wait_for_same_hashes();
+        let (mut cluster, leader) = catch_up_despite(ConnectionFault::Break);
         let leader = &mut cluster.members[leader];
         leader.wait_for_log(&["sending database snapshot", r#""format":"files""#]);
         assert!(count_lines(leader, "resuming database snapshot") >= 2);
+    });
+}
+
+#[test]
+fn a_snapshot_resumes_when_the_heartbeats_of_its_connection_stop() {
+    retry_if_flaky(|| {
+        let (mut cluster, leader) = catch_up_despite(ConnectionFault::Silence);
+        cluster.members[leader].wait_for_log(&["resuming database snapshot", "silent for 5 s"]);
     });
 }
 
@@ -234,23 +250,47 @@ fn exchange_records_with_last_member(cluster: &mut Cluster) {
     cluster.members[0].wait_for_log(&["sending database snapshot", r#""format":"records""#]);
 }
 
-/// Runs a TCP proxy that closes each connection after its client has sent `bytes` bytes.
-fn forward_and_break(from: &str, to: String, bytes: u64) {
+#[derive(Clone, Copy)]
+enum ConnectionFault {
+    /// Both sides see the connection close.
+    Break,
+    /// Nothing is forwarded any more, and the connection stays open.
+    Silence,
+}
+
+/// Forwards the connections at `from` to `to`. Each gets `fault` once its client has sent `bytes`.
+fn forward_until_fault(from: &str, to: String, bytes: u64, fault: ConnectionFault) {
     let listener = TcpListener::bind(from).expect("the member has released its port");
-    let copy = |from: &TcpStream, mut to: &TcpStream, bytes: u64| {
-        // Either side may have closed its connection.
-        drop(io::copy(&mut from.take(bytes), &mut to));
-        drop([from, to].map(|socket| socket.shutdown(Shutdown::Both)));
+    let forward = move |client: &TcpStream, server: &TcpStream| {
+        let is_silent = AtomicBool::new(false);
+        let close = || {
+            if !is_silent.load(Ordering::Relaxed) {
+                // Either side may have closed its connection already.
+                drop([client, server].map(|socket| socket.shutdown(Shutdown::Both)));
+            }
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut buffer, mut client, mut server) = ([0; 16 << 10], client, server);
+                while let Ok(length @ 1..) = server.read(&mut buffer)
+                    && !is_silent.load(Ordering::Relaxed)
+                    && client.write_all(&buffer[..length]).is_ok()
+                {}
+                close();
+            });
+            let copied = io::copy(&mut client.take(bytes), &mut &*server);
+            if matches!(fault, ConnectionFault::Silence) && copied.is_ok_and(|it| it == bytes) {
+                is_silent.store(true, Ordering::Relaxed);
+                // Keep the sockets until the client gives up.
+                drop(io::copy(&mut &*client, &mut io::sink()));
+            }
+            close();
+        });
     };
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let Ok(server) = TcpStream::connect(&to) else { continue };
-            thread::spawn(move || {
-                thread::scope(|scope| {
-                    scope.spawn(|| copy(&server, &client, u64::MAX));
-                    copy(&client, &server, bytes);
-                });
-            });
+            thread::spawn(move || forward(&client, &server));
         }
     });
 }

@@ -15,7 +15,7 @@ use links::{OutgoingSnapshot, STALL_TIMEOUT, SnapshotMessage, TransferError};
 use prost::Message as _;
 use proto::raftpb::MessageType;
 use tls::innermost;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{mpsc, watch};
 use tokio::time;
 use transport::{ETCD_SNAPSHOT, UnreadableSnapshot};
 use units::NodeId;
@@ -28,9 +28,16 @@ use crate::wire::SNAPSHOT_PATH;
 /// The size limit for the `MsgSnap` message, as in etcd.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// How long the peer may take to accept one chunk, or to respond. etcd fsyncs the whole file at
-/// once before it responds, so it needs longer than etcdd does.
+/// How long the peer may take to respond, and the source to produce a chunk. etcd fsyncs the whole
+/// file at once before it responds, so it needs longer than etcdd does.
 const PROGRESS_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
+
+/// How long the connection may take to accept one piece of a chunk. etcd closes a connection on
+/// which it has read nothing for half as long.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The size of one piece. It is small, so that a slow network shows progress.
+const PIECE_BYTES: usize = 32 << 10;
 
 const INCOMPLETE: &str = "the snapshot could not be read to its end";
 
@@ -74,35 +81,47 @@ async fn upload(
         Request::post(SNAPSHOT_PATH).header(header::CONTENT_TYPE, "application/octet-stream");
     let request = link::with_hello_headers(link, request)?;
     let mut connection = link::dial(link).await?;
-    let progress = Arc::new(Notify::new());
-    let rest = stream::try_unfold((messages, Arc::clone(&progress)), next_chunk);
-    let body = Body::from_stream(stream::iter([Ok(prefix), Ok(first)]).chain(rest));
+    let (time_limit, mut time_limits) = watch::channel(WRITE_TIMEOUT);
+    let content = UploadContent { chunk: first, messages, time_limit: time_limit.clone() };
+    let pieces = stream::try_unfold(content, UploadContent::next_piece);
+    let body = Body::from_stream(stream::iter([Ok(prefix)]).chain(pieces));
     let mut response_future = Box::pin(connection.send_and_read(request, body));
     loop {
+        let limit = *time_limits.borrow_and_update();
         tokio::select! {
             reply = &mut response_future => return link::check_accepted(link, &reply?),
-            notified = time::timeout(PROGRESS_TIMEOUT, progress.notified()) => {
-                notified.map_err(|_| LinkError::Stalled(PROGRESS_TIMEOUT))?;
+            // `time_limit` keeps the channel open after the body has ended.
+            progress = time::timeout(limit, time_limits.changed()) => {
+                _ = progress.map_err(|_| LinkError::Stalled(limit))?;
             }
         }
     }
 }
 
-/// The channel with the remaining chunks of an upload, and a signal that is notified whenever the
-/// connection reads a chunk.
-type UploadState = (mpsc::Receiver<SnapshotMessage>, Arc<Notify>);
+/// The part of an upload that the connection has not read yet.
+struct UploadContent {
+    chunk: Bytes,
+    messages: mpsc::Receiver<SnapshotMessage>,
+    /// Set at each step of the upload, to the time that the next step may take.
+    time_limit: watch::Sender<Duration>,
+}
 
-async fn next_chunk(
-    (mut messages, progress): UploadState,
-) -> io::Result<Option<(Bytes, UploadState)>> {
-    let next = messages.recv().await;
-    progress.notify_one();
-    match next {
-        Some(SnapshotMessage::Content(content)) => Ok(Some((content, (messages, progress)))),
-        Some(SnapshotMessage::End { .. }) => Ok(None),
-        // Return an error to abort the connection. If the body just ended, etcd would load a
-        // truncated file.
-        Some(SnapshotMessage::Header(_)) | None => Err(io::Error::other(INCOMPLETE)),
+impl UploadContent {
+    async fn next_piece(mut self) -> io::Result<Option<(Bytes, Self)>> {
+        if self.chunk.is_empty() {
+            self.time_limit.send_replace(PROGRESS_TIMEOUT);
+            self.chunk = match self.messages.recv().await {
+                Some(SnapshotMessage::Content(content)) => content,
+                Some(SnapshotMessage::End { .. }) => return Ok(None),
+                // Return an error to abort the connection. If the body just ended, etcd would load
+                // a truncated file.
+                Some(SnapshotMessage::Header(_)) | None => {
+                    return Err(io::Error::other(INCOMPLETE));
+                }
+            };
+        }
+        self.time_limit.send_replace(WRITE_TIMEOUT);
+        Ok(Some((self.chunk.split_to(self.chunk.len().min(PIECE_BYTES)), self)))
     }
 }
 

@@ -81,6 +81,16 @@ impl Peer for GrpcPeerService {
         }
     }
 
+    type HeartbeatsStream = Pin<Box<dyn Stream<Item = Result<Empty, Status>> + Send>>;
+
+    async fn heartbeats(
+        &self,
+        request: Request<Empty>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        admit(&self.peers, request.metadata())?;
+        Ok(Response::new(Box::pin(snapshot::heartbeats())))
+    }
+
     async fn snapshot(
         &self,
         request: Request<Streaming<SnapshotPart>>,

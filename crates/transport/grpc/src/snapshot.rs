@@ -1,27 +1,37 @@
 //! Snapshot transfer over gRPC: streams the header, the content chunks and the checksum in one
 //! `Peer/Snapshot` call, and decodes them on the receiving side.
+//!
+//! On a slow network, a ping queues behind all buffered snapshot data, so it cannot tell a slow
+//! connection from a lost one. The opposite direction is idle. The receiver therefore sends
+//! heartbeats, and the sender gives up on a connection when they stop.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use links::{OutgoingSnapshot, STALL_TIMEOUT, SnapshotMessage, TransferError};
 use tokio::sync::mpsc::Receiver;
 use tokio::time;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Response, Status, Streaming};
 use transport::UnreadableSnapshot;
 
 use crate::dial::dial_with_ping_timeout;
 use crate::link::{self, GrpcLink};
 use crate::wire::generated;
 use crate::wire::generated::peer_client::PeerClient;
-use crate::wire::generated::{End, SnapshotResult, snapshot_part};
+use crate::wire::generated::{Empty, End, SnapshotResult, snapshot_part};
 
-/// The ping timeout of a snapshot connection. It is long because, on a slow network, a ping queues
-/// behind all buffered snapshot data.
+/// The ping timeout of a snapshot connection, which matters only if the peer sends no heartbeats.
 const SNAPSHOT_PING_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The interval between heartbeats. It is below the ping interval, so that they replace the pings.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a connection may be without a heartbeat. Other connections to a peer last as long.
+const SILENCE_MAX: Duration = link::PING_INTERVAL.saturating_add(link::PING_TIMEOUT);
 
 /// Sends a snapshot on a dedicated connection, and waits for the peer's response. Returns the
 /// content length.
@@ -30,9 +40,48 @@ pub(crate) async fn transmit(
     snapshot: OutgoingSnapshot,
 ) -> Result<u64, TransferError> {
     let channel = link.try_connect(dial_with_ping_timeout(&link, SNAPSHOT_PING_TIMEOUT)).await;
-    let client =
+    let mut client =
         PeerClient::new(channel.map_err(|reason| TransferError::Unreachable(reason.to_string()))?);
-    snapshot.send_with(&link.local, |messages| upload(&link, client, messages)).await
+    // Send this request first, so that it does not queue behind the snapshot.
+    let heartbeats =
+        time::timeout(SILENCE_MAX, client.heartbeats(link::with_hello(&link, Empty {})));
+    // An older release lacks the method. Any other error recurs in the upload, which reports it.
+    let heartbeats = heartbeats.await.map_err(|_| silence_error())?.ok();
+    let sending = snapshot.send_with(&link.local, |messages| upload(&link, client, messages));
+    tokio::select! {
+        result = sending => result,
+        () = until_silent(heartbeats.map(Response::into_inner)) => Err(silence_error()),
+    }
+}
+
+/// Returns the endless stream of heartbeats that the receiver of a snapshot sends.
+pub(crate) fn heartbeats() -> impl Stream<Item = Result<Empty, Status>> {
+    let delayed = |()| async {
+        time::sleep(HEARTBEAT_INTERVAL).await;
+        Ok(Empty {})
+    };
+    // Send the first one at once, because some proxies hold back the headers until then.
+    stream::iter([Ok(Empty {})]).chain(stream::repeat(()).then(delayed))
+}
+
+/// Waits until an open stream of heartbeats goes silent.
+async fn until_silent(heartbeats: Option<Streaming<Empty>>) {
+    if let Some(mut heartbeats) = heartbeats {
+        loop {
+            match time::timeout(SILENCE_MAX, heartbeats.message()).await {
+                Ok(Ok(Some(_))) => {}
+                // If the connection has broken, the upload reports the cause. But a proxy may also
+                // end only this stream.
+                Ok(_) => break,
+                Err(_) => return,
+            }
+        }
+    }
+    pending().await
+}
+
+fn silence_error() -> TransferError {
+    TransferError::Interrupted(format!("the peer was silent for {} s", SILENCE_MAX.as_secs()))
 }
 
 /// Streams `messages` to the peer, and waits for its response. Fails if the peer reads nothing for

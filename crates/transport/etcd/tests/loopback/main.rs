@@ -2,7 +2,8 @@
 
 mod members;
 
-use std::net::TcpListener;
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 use std::vec;
 
@@ -158,6 +159,42 @@ fn a_snapshot_whose_source_fails_does_not_arrive() {
     one.etcd.send_snapshot(NodeId(2), snapshot_header(), Box::new(ChunkSource(chunks.into_iter())));
     until("the snapshot fails", || one.events.received().sent.contains(&(NodeId(2), false)));
     assert!(two.events.received().snapshots.iter().all(|(.., content)| content.is_err()));
+}
+
+#[test]
+fn a_snapshot_fails_if_the_peer_stops_reading() {
+    let runtime = runtime();
+    let one = TestMember::start(&runtime, 1, &Settings::default());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    one.etcd.set_standing(mixed_status());
+    let urls = vec![format!("http://{}", silent.local_addr().unwrap())];
+    one.etcd.set_peers(&[Peer { id: NodeId(2), urls }]);
+    // This is more than the socket buffers hold.
+    let chunks = vec![Ok(Bytes::from(vec![7; 1 << 20])); 64];
+    one.etcd.send_snapshot(NodeId(2), snapshot_header(), Box::new(ChunkSource(chunks.into_iter())));
+    one.events.wait_until("the snapshot fails", |heard| heard.sent == [(NodeId(2), false)]);
+}
+
+#[test]
+fn a_snapshot_replaces_an_earlier_one_whose_connection_is_silent() {
+    let runtime = runtime();
+    let [one, two] = pair(&runtime, &Settings::default());
+    let snap = message(MessageType::MsgSnap, 1, 2);
+    let headers = peer_headers(1).join("\r\n");
+    let head = format!(
+        "POST /raft/snapshot HTTP/1.1\r\ncontent-length: {}\r\n{headers}\r\n\r\n",
+        u32::MAX
+    );
+    let mut silent = TcpStream::connect(two.peer.urls[0].trim_start_matches("http://")).unwrap();
+    // This is more than the socket buffers hold, so the receiver has begun the transfer afterwards.
+    let file = vec![7; 64 << 20];
+    for part in [head.as_bytes(), &(snap.len() as u64).to_be_bytes(), &snap, &file] {
+        silent.write_all(part).unwrap();
+    }
+    let chunks = vec![Ok(Bytes::from_static(b"file"))];
+    one.etcd.send_snapshot(NodeId(2), snapshot_header(), Box::new(ChunkSource(chunks.into_iter())));
+    one.events.wait_until("the snapshot ends", |heard| !heard.sent.is_empty());
+    assert_eq!(one.events.received().sent, [(NodeId(2), true)]);
 }
 
 #[test]

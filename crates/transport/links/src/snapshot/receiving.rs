@@ -90,7 +90,7 @@ impl<D: Dialer> IncomingSnapshots<D> {
             let command = TransferCommand::Resume { offset, messages, result_tx };
             transfer.commands.send(command).await.map_err(|_| no_transfer())?;
         } else {
-            self.abort_interrupted().await;
+            self.abort_abandoned(from).await;
             self.start_transfer(from, header, messages, result_tx)?;
         }
         result_rx.await.map_err(|_| no_transfer())?
@@ -119,12 +119,16 @@ impl<D: Dialer> IncomingSnapshots<D> {
         self.receive(from, messages.boxed()).await
     }
 
-    /// Aborts all interrupted transfers, and waits for them to stop. A sink may be able to store
-    /// only one snapshot at a time, and a new one must not wait for a sender that is gone.
-    async fn abort_interrupted(&self) {
-        let mut transfers = Vec::from_iter(self.transfers.lock().values().cloned());
-        transfers.retain(|transfer| transfer.is_interrupted.load(Ordering::Relaxed));
-        for transfer in transfers {
+    /// Aborts all interrupted transfers and any earlier one from `sender`, and waits for them to
+    /// stop. A sink may be able to store only one snapshot at a time, and a new one must not wait
+    /// for a sender that is gone. A peer sends one snapshot at a time, so it has given up on its
+    /// earlier one, even if that connection still looks open.
+    async fn abort_abandoned(&self, sender: NodeId) {
+        let mut transfers = self.transfers.lock().clone();
+        transfers.retain(|from, transfer| {
+            *from == sender || transfer.is_interrupted.load(Ordering::Relaxed)
+        });
+        for transfer in transfers.into_values() {
             if transfer.commands.send(TransferCommand::Abort).await.is_ok() {
                 transfer.commands.closed().await;
             }
