@@ -7,9 +7,10 @@ use lifecycle::changes::ReconfigRules;
 use state::admission::{ProposedWrite, admit};
 use state::{Level, Member, MemberChange, Members, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{error, warn};
 use units::NodeId;
+use upkeep::RequestError;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use super::{AllowedLeader, LocalRequests};
@@ -22,6 +23,14 @@ use crate::peers::PeerNetwork;
 
 /// A learner can be promoted once it has this percentage of the leader's log, as in etcd.
 const READY_PERCENT: u64 = 90;
+
+/// How long a membership change waits for voters that have almost been connected for long enough.
+/// Scripts for etcd sleep exactly as long as the check requires, counting from the moment at which
+/// a new member is ready. Its connections can be up to a reconnect backoff younger than that.
+const HEALTH_WAIT: Duration = Duration::from_secs(2);
+
+/// The interval at which a waiting membership change is checked again.
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks and proposes membership changes.
 pub(crate) struct MembershipChanges {
@@ -89,17 +98,34 @@ impl MembershipChanges {
         allowed_leader: AllowedLeader,
     ) -> Result<Arc<Members>, Error> {
         let node = self.latest.identity.node;
-        let members = self.latest.peek(|state| Arc::clone(&state.members));
-        let connected_for =
-            |id| if id == node { Some(Duration::MAX) } else { self.peers.connected_for(id) };
-        self.rules
-            .check(change, &members, connected_for)
+        let is_almost_safe = || {
+            self.check(change, Duration::ZERO).is_err() && self.check(change, HEALTH_WAIT).is_ok()
+        };
+        let until_decided = async {
+            while is_almost_safe() {
+                sleep(HEALTH_POLL_INTERVAL).await;
+            }
+        };
+        // After a timeout, the check below rejects the change.
+        _ = timeout(HEALTH_WAIT, until_decided).await;
+        self.check(change, Duration::ZERO)
             .inspect_err(|error| log_lines::members::log_unsafe_change(node, change, *error))?;
         let outcome = self.requests.propose_change(change, allowed_leader).await;
         if matches!(outcome, Ok(_) | Err(Error::Refused(_))) {
             log_lines::members::log_committed_change(node, change);
         }
         outcome
+    }
+
+    /// Checks whether a change will be safe after `delay`, if all connections last until then.
+    fn check(&self, change: &MemberChange, delay: Duration) -> Result<(), RequestError> {
+        let members = self.latest.peek(|state| Arc::clone(&state.members));
+        self.rules.check(change, &members, |id| {
+            if id == self.latest.identity.node {
+                return Some(Duration::MAX);
+            }
+            self.peers.connected_for(id).map(|age| age.saturating_add(delay))
+        })
     }
 
     /// Promotes a learner to a voter. Only the leader knows whether the learner has caught up, so

@@ -37,6 +37,8 @@ pub struct MockTransportState {
     pub last_snapshot: Mutex<Option<(Bytes, Vec<u8>)>>,
     /// The last auth token that was sent with a call.
     pub last_token: Mutex<Option<String>>,
+    /// If set, every connection is reported to have this age.
+    pub connection_age: Mutex<Option<Duration>>,
 }
 
 impl MockTransportState {
@@ -93,7 +95,7 @@ impl Transport for MockTransport {
     }
 
     fn connected(&self, peer: NodeId) -> Option<Duration> {
-        self.memory.connected(peer)
+        self.memory.connected(peer).map(|age| self.state.connection_age.lock().unwrap_or(age))
     }
 
     fn reports_connections(&self) -> bool {

@@ -1,5 +1,7 @@
 //! Tests adding, promoting and removing members.
 
+use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use consensus::Role;
@@ -98,6 +100,24 @@ async fn a_membership_change_can_immediately_follow_the_previous_one() {
         let refused = cluster.member(one).change(MemberChange::Remove { id: NEW }).await;
         assert_eq!(refused.err(), Some(Error::Refused(Refusal::MemberNotFound)), "{round}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_addition_waits_for_connections_that_are_almost_old_enough() {
+    let (cluster, leader) = TestCluster::with_leader(3).await;
+    wait_until_all_published(&cluster).await;
+    let set_age = |age_ms| {
+        *cluster.transports.connection_age.lock() = Some(Duration::from_millis(age_ms));
+    };
+    let add = || cluster.member(leader).change(MemberChange::Add(member(NEW)));
+    // Connections that keep breaking never reach the required five seconds.
+    set_age(4_900);
+    assert_eq!(add().await.err(), Some(Error::Unhealthy));
+
+    let mut adding = pin!(add());
+    assert!(adding.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    set_age(5_000);
+    assert_ne!(adding.await.err(), Some(Error::Unhealthy));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
