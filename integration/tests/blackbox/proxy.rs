@@ -180,18 +180,15 @@ fn permissions_are_checked_even_for_cached_responses() {
 }
 
 #[test]
-fn only_serializable_ordering_keeps_cached_reads_from_going_back_in_time() {
+fn cached_reads_see_the_writes_that_bypass_the_proxy() {
     let cluster = Cluster::start(1);
-    for (flags, expected) in
-        [(&[][..], "old"), (&["--experimental-serializable-ordering"][..], "new")]
-    {
+    for flags in [&[][..], &["--experimental-serializable-ordering"][..]] {
         let (mut direct, (proxy, _)) = (cluster.client(), start(&cluster, flags));
         let mut client = proxy.client();
         direct.put("a", "old").expect("it is written");
         assert_eq!(value(&mut client, "a", Consistency::Serializable), "old");
         direct.put("a", "new").expect("it is written");
-        client.put("b", "later").expect("it is written");
-        assert_eq!(value(&mut client, "a", Consistency::Serializable), expected);
+        assert_eq!(value(&mut client, "a", Consistency::Serializable), "new");
     }
 }
 
@@ -251,11 +248,13 @@ fn cached_reads_the_member_list_and_existing_watchers_need_no_leader() {
     let other = r#"{"Addr":"other:1","Metadata":"{\"name\":\"other\"}"}"#;
     eventually(WAIT_MAX, "a put", || direct.put("proxies/other:1", other));
     let mut watchers = WatchStream::create(&proxy.url, 1);
-    eventually(WAIT_MAX, "a read", || client.get("proxies/other:1", Consistency::Linearizable));
+    eventually(WAIT_MAX, "a read", || client.get("absent", Consistency::Linearizable));
 
     cluster.members[1].kill();
     wait_for_metric(&direct, "metrics", "etcd_server_has_leader 0");
-    assert_eq!(value(&mut client, "proxies/other:1", Consistency::Serializable), other);
+    for _ in 0..2 {
+        assert_eq!(value(&mut client, "proxies/other:1", Consistency::Serializable), other);
+    }
     wait_for_metric(&client, "proxy/metrics", "etcd_grpc_proxy_cache_hits_total 1");
     let etcdctl = cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url));
     assert!(etcdctl.run(&["member", "list"]).contains("other:1"));

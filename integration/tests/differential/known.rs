@@ -133,17 +133,7 @@ pub(crate) const ETCDD_AND_3_7: [KnownDifference; 10] = [
 ];
 
 /// The differences between the proxy and the member behind it.
-pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 4] = [
-    KnownDifference {
-        what: "the revision in the header of a serializable range",
-        reason: "an answer from the cache has the revision at which it was read",
-        workaround: Workaround::Normalize(|step, ours, theirs| {
-            if step.calls("KV.Range") && step.request::<RangeRequest>().serializable {
-                clear(ours, "ResponseHeader", &["revision"]);
-                clear(theirs, "ResponseHeader", &["revision"]);
-            }
-        }),
-    },
+pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 3] = [
     KnownDifference {
         what: "the headers of responses to watchers, and how events are grouped",
         reason: "watchers share the responses of one watcher of the member, and the proxy answers \

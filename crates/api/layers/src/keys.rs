@@ -20,10 +20,6 @@ impl KeyRange {
         Self { key: Bytes::copy_from_slice(key), end: Bytes::copy_from_slice(end) }
     }
 
-    pub(crate) fn all() -> Self {
-        Self { key: Bytes::new(), end: LOWEST_KEY }
-    }
-
     /// Returns the range of all keys that start with `prefix`.
     pub(crate) fn with_prefix(prefix: &[u8]) -> Self {
         Self { key: Bytes::copy_from_slice(prefix), end: proto::prefix_end(prefix) }
