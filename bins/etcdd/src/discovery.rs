@@ -20,7 +20,8 @@ pub(crate) const INSECURE: Flag =
 /// returns only the members whose certificate is valid for that domain. `ca_flag` names the flag
 /// that holds the CA file.
 ///
-/// As in etcd, the caller uses `--endpoints` if the result is empty.
+/// The caller uses `--endpoints` if the result is empty. If no member is valid, that flag must be
+/// set explicitly, because its default may be a member of another cluster.
 pub(crate) async fn discover(
     flags: &ParsedArgs,
     ca_flag: &str,
@@ -52,7 +53,14 @@ pub(crate) async fn discover(
     let settings = tls::Settings { trusted: ca_file, server_name, ..tls::Settings::default() };
     let connector = Connector::new(&settings, &[]);
     connector.config().map_err(|error| error.to_string())?;
-    Ok(retain_valid(records, domain_name, &connector).await)
+    let valid = retain_valid(records, domain_name, &connector).await;
+    if valid.is_empty() && !flags.is_set("endpoints") {
+        return Err(format!(
+            "no member in the SRV records of {domain_name} responds with a certificate for that \
+             domain; set --{ca_flag}, --insecure-discovery or --endpoints"
+        ));
+    }
+    Ok(valid)
 }
 
 /// Returns the records whose endpoints complete a TLS handshake, and logs the other ones.

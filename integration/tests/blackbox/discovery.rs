@@ -2,6 +2,7 @@
 //! another cluster (the discovery service).
 
 mod name_server;
+mod unusable_records;
 
 use std::fs;
 use std::process::Command;

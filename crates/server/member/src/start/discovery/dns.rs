@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 use urls::{Url, Urls};
 
-use crate::Config;
+use crate::{ClusterState, Config};
 
 /// Why the initial cluster cannot be read from SRV records.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +24,8 @@ pub(super) enum DnsDiscoveryError {
     NoRecords { secure: String, plain: String },
     #[error("lookup {host}: {error}")]
     NoAddress { host: String, error: std::io::Error },
+    #[error("{0}; give that host an address, or delete its SRV record")]
+    UnresolvedRecord(Box<Self>),
 }
 
 /// Returns the members in the domain's SRV records. The local member is recognized by the resolved
@@ -40,10 +42,15 @@ pub(super) async fn discover_members(
         (0_u32..).map(|number| number.to_string()).filter(|name| *name != config.name);
     let mut listed = Vec::new();
     for url in lookup_srv(domain.clone()).await?.iter() {
-        // As in etcd, a record that cannot be used is skipped.
-        let Ok(addresses) = resolve(url).await.inspect_err(|why| warn_skipped(&why.to_string()))
-        else {
-            continue;
+        let addresses = match resolve(url).await {
+            Ok(addresses) => addresses,
+            // A joining member compares its list with the cluster's, so it may skip a record.
+            Err(error) if config.initial_cluster_state == ClusterState::Existing => {
+                warn_skipped(&error.to_string());
+                continue;
+            }
+            // Members that skipped each other would bootstrap separate clusters.
+            Err(error) => return Err(DnsDiscoveryError::UnresolvedRecord(Box::new(error))),
         };
         let name = match addresses.iter().find_map(|address| own.get(address)) {
             Some(own) if own.scheme() == url.scheme() => config.name.clone(),
