@@ -95,7 +95,7 @@ async fn campaign(
         let leadership = leadership.ok_or_else(canceled)??;
         let response = client.get(Get::new(leadership.key().clone())).await?;
         printer.show(Printable::Get(&response, RangeOutput::Pairs))?;
-        match signals.run_until_signal(session.lost()).await {
+        match signals.run_until_signal(leadership.lost()).await {
             None => Ok(leadership.resign().await?),
             Some(_) => Err(CliFailure::new(ExitKind::Error, "elect: session expired")),
         }
@@ -122,7 +122,7 @@ async fn hold_lock(
             return Err(CliFailure::new(ExitKind::Error, "lock lost on init"));
         }
         printer.show(Printable::Get(&response, RangeOutput::Pairs))?;
-        match signals.run_until_signal(session.lost()).await {
+        match signals.run_until_signal(lock.lost()).await {
             None => Ok(lock.release().await?),
             Some(_) => Err(CliFailure::new(ExitKind::Error, "session expired")),
         }
@@ -134,6 +134,9 @@ async fn hold_lock(
 
 /// Runs a command while holding a lock. A signal cancels the wait for the lock. Once the command
 /// runs, signals are ignored, because this process must release the lock after the command exits.
+///
+/// If the lock is lost, another process may hold it, so the command is stopped, and counts as
+/// failed even if it exits with 0.
 async fn run_with_lock(
     client: &Client,
     name: &[u8],
@@ -149,10 +152,19 @@ async fn run_with_lock(
             ("ETCD_LOCK_KEY", OsString::from_vec(lock.key().to_vec())),
             ("ETCD_LOCK_REV", lock.revision().to_string().into()),
         ];
-        let outcome = child::run(command, env_vars).await;
+        let mut is_lost = false;
+        let loss = async {
+            lock.lost().await;
+            eprintln!("The lock is lost; sending SIGTERM to the command");
+            is_lost = true;
+        };
+        let outcome = child::run(command, env_vars, loss).await;
+        let lost = || CliFailure::new(ExitKind::Error, "the lock was lost while the command ran");
+        if is_lost {
+            return Err(lost());
+        }
         match lock.release().await {
-            // The exit code must be the child's, so a lost lock is only a warning.
-            Err(error @ Error::NotOwner { .. }) => eprintln!("Warning: {error}"),
+            Err(Error::NotOwner { .. }) => return Err(lost()),
             // If the child failed too, its failure takes precedence.
             Err(error) if outcome.is_ok() => return Err(error.into()),
             Ok(()) | Err(_) => {}

@@ -6,7 +6,7 @@ mod arguments;
 mod tests;
 
 use std::io::{BufRead, stdin};
-use std::thread;
+use std::{future, thread};
 
 use arguments::{InteractiveLine, WatchEnv, WatchSpec};
 use client::Client;
@@ -105,10 +105,12 @@ async fn run_for_event(
         ("ETCD_WATCH_KEY", quote(&kv.key)),
         ("ETCD_WATCH_VALUE", quote(&kv.value)),
     ];
-    child::run(command, env_vars).await.map_err(|ChildFailure { reason, .. }| {
-        eprintln!("command {} error ({reason})", quote_each(command));
-        CliFailure::silent(ExitKind::Error)
-    })
+    child::run(command, env_vars, future::pending()).await.map_err(
+        |ChildFailure { reason, .. }| {
+            eprintln!("command {} error ({reason})", quote_each(command));
+            CliFailure::silent(ExitKind::Error)
+        },
+    )
 }
 
 /// Runs `watch --interactive`, which reads commands from standard input. All watches run

@@ -143,7 +143,7 @@ async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), V2Failu
         ("ETCD_WATCH_KEY", event.node.key),
         ("ETCD_WATCH_VALUE", event.node.value),
     ];
-    match child::run(&command, env_vars).await {
+    match child::run(&command, env_vars, std::future::pending()).await {
         Err(failure) if !failure.has_started => Err(V2Failure::plain(failure.reason)),
         _ => Ok(()),
     }
@@ -285,7 +285,10 @@ fn show(call: &V2CommandCall, response: &Response) -> Result<(), V2Failure> {
             }
             print(json + "\n")
         }
-        // The request itself succeeded, so exit with 0, as etcd does.
+        other if response.action == "get" => {
+            Err(V2Failure::plain(format!("Unsupported output format: {other}")))
+        }
+        // The write has succeeded, so exit with 0, as etcd does.
         other => {
             eprintln!("Unsupported output format: {other}");
             Ok(())

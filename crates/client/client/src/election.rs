@@ -73,9 +73,9 @@ impl Leadership {
         Ok(())
     }
 
-    /// Waits until the session has lost its lease, and with it the leadership.
+    /// Waits until the leadership is lost, like [`Lock::lost`](crate::Lock::lost).
     pub async fn lost(&self) -> Lost {
-        self.held_key.session().lost().await
+        self.held_key.lost().await
     }
 
     /// Gives up the leadership, so that the next candidate leads. Also succeeds if the session has

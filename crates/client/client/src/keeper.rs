@@ -19,7 +19,7 @@ use crate::tokens::TOKEN_REFRESHES_MAX;
 /// The reason why a [`Keeper`] stopped renewing its lease.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Lost {
-    /// The lease has expired or was revoked.
+    /// The lease has expired or was revoked, or the key of a lock or leadership was deleted.
     Ended,
     /// A member rejected the renewal for a reason that applies to every member.
     Refused(Error),

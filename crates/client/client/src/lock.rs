@@ -72,9 +72,10 @@ impl Lock {
         self.held_key.compare()
     }
 
-    /// Waits until the session has lost its lease, and with it the lock. Returns the reason.
+    /// Waits until the lock's key is deleted, or the session has lost its lease. Returns the
+    /// reason. Each call reads and watches the key, so keep the future instead of calling again.
     pub async fn lost(&self) -> Lost {
-        self.held_key.session().lost().await
+        self.held_key.lost().await
     }
 
     /// Releases the lock.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use locks::{Keyspace, Ownership, PendingLockRequests};
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
 };
-use tokio::sync;
+use tokio::{sync, time};
 
 use crate::client::Client;
 use crate::error::Error;
@@ -17,6 +18,10 @@ use crate::keeper::{Keeper, Lost};
 use crate::kv::Get;
 use crate::txn::{Compare, Txn};
 use crate::watch::{Watch, Watcher};
+
+/// The delay before a held key is read again after its watch has ended. If the user may create no
+/// more watchers, this is how soon a deletion is noticed.
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// A lease that is kept alive, for locks and elections. If the process crashes or loses its
 /// connection, the lease expires, and other sessions can take over.
@@ -130,6 +135,35 @@ impl HeldKey {
     /// Returns a transaction comparison that holds until the session loses the key.
     pub(crate) fn compare(&self) -> Compare {
         Compare(self.ownership().compare())
+    }
+
+    /// Waits until the key is deleted, or its lease is lost. The lease alone would not do: the next
+    /// session takes over as soon as the key is gone, up to a third of the TTL before a renewal
+    /// fails.
+    pub(crate) async fn lost(&self) -> Lost {
+        let deletion = async {
+            // The session reports an outage once it has lasted for the TTL.
+            while self.wait_for_deletion().await.is_err() {
+                time::sleep(RECHECK_DELAY).await;
+            }
+        };
+        tokio::select! {
+            lost = self.session.lost() => lost,
+            () = deletion => Lost::Ended,
+        }
+    }
+
+    async fn wait_for_deletion(&self) -> Result<(), Error> {
+        let (client, Ownership { key, revision, .. }) = (self.session.client(), self.ownership());
+        let response = client.get(Get::new(key.clone()).keys_only()).await?;
+        if response.kvs.first().is_none_or(|record| record.create_revision != *revision) {
+            return Ok(());
+        }
+        let next_revision = response.header.unwrap_or_default().revision + 1;
+        let watch = Watch::new(key.clone()).start_revision(next_revision).without_puts();
+        let mut watcher = client.watch(watch).await?;
+        while Client::next(&mut watcher).await?.events.is_empty() {}
+        Ok(())
     }
 
     /// Deletes the key. If the caller drops the future, the deletion continues in the background.
