@@ -24,10 +24,14 @@ pub(crate) static FLAGS: [Flag; 21] = [
     ),
     Flag::new("cacert", FlagType::String, "PEM file with trusted CAs; if empty, the system's"),
     Flag::new("cert", FlagType::String, "PEM file with the client certificate; requires --key"),
-    Flag::new("command-timeout", FlagType::Duration, "timeout of each request, including retries")
-        .default("5s"),
+    Flag::new(
+        "command-timeout",
+        FlagType::Duration,
+        "timeout of a request with its retries; 0 means none",
+    )
+    .default("5s"),
     Flag::new("debug", FlagType::Bool, "print the values of these flags to standard error"),
-    Flag::new("dial-timeout", FlagType::Duration, "timeout for connecting to an endpoint")
+    Flag::new("dial-timeout", FlagType::Duration, "timeout for connecting; 0 means none")
         .default("2s"),
     Flag::new("discovery-srv", FlagType::String, "domain whose SRV records list the endpoints")
         .short('d'),
@@ -55,11 +59,15 @@ pub(crate) static FLAGS: [Flag; 21] = [
     Flag::new(
         "keepalive-time",
         FlagType::Duration,
-        "idle time before a ping is sent; at least 10s",
+        "idle time before a ping; at least 10s, and 0 means no pings",
     )
     .default("2s"),
-    Flag::new("keepalive-timeout", FlagType::Duration, "time to wait for the reply to a ping")
-        .default("6s"),
+    Flag::new(
+        "keepalive-timeout",
+        FlagType::Duration,
+        "time to wait for the reply to a ping; 0 means 20s",
+    )
+    .default("6s"),
     Flag::new(
         "key",
         FlagType::String,
@@ -92,6 +100,14 @@ const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
 /// The default for `--max-request-bytes`: the server's default limit of 1.5 MiB, plus encoding
 /// overhead.
 const SEND_BYTES_MAX: usize = 2 << 20;
+
+/// The value of a timeout or interval that the user has turned off with 0. No command waits this
+/// long, and unlike `Duration::MAX`, it can be added to a time.
+const NEVER: Duration = Duration::from_hours(365 * 24);
+
+/// The flags that allow plaintext by default. Ignoring a misspelled `false` in their environment
+/// variables would send credentials without TLS.
+const PLAINTEXT_FLAGS: [&str; 2] = ["insecure-discovery", "insecure-transport"];
 
 /// The parsed and validated global settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -182,6 +198,8 @@ impl GlobalSettings {
             Ok(size_limit) if size_limit > 0 => size_limit,
             _ => default,
         };
+        let time_limit =
+            |name| Some(flags.duration(name)).filter(|time| !time.is_zero()).unwrap_or(NEVER);
         let (endpoints, tls, credentials) = match offline {
             Some(_) => (Vec::new(), None, None),
             None => (
@@ -196,10 +214,10 @@ impl GlobalSettings {
             endpoints,
             tls,
             credentials,
-            command_timeout: flags.duration("command-timeout"),
+            command_timeout: time_limit("command-timeout"),
             is_command_timeout_set: flags.is_set("command-timeout"),
-            dial_timeout: flags.duration("dial-timeout"),
-            keep_alive_interval: flags.duration("keepalive-time"),
+            dial_timeout: time_limit("dial-timeout"),
+            keep_alive_interval: time_limit("keepalive-time"),
             keep_alive_timeout: flags.duration("keepalive-timeout"),
             receive_bytes_max: size_limit("max-recv-bytes", RECEIVE_BYTES_MAX),
             send_bytes_max: size_limit("max-request-bytes", SEND_BYTES_MAX),
@@ -256,6 +274,11 @@ fn apply_env_vars(
             continue;
         }
         if let Err(message) = flags.assign(flag.name, &value) {
+            if PLAINTEXT_FLAGS.contains(&flag.name) {
+                return Err(CliFailure::bad_arguments(format!(
+                    "{name}={value:?} is invalid; set it to true or false"
+                )));
+            }
             diagnostics.push(format!("Warning: {name} is ignored: {message}"));
         }
     }

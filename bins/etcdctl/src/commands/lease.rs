@@ -37,8 +37,7 @@ pub(crate) fn revoke(call: &CommandCall) -> Result<(), CliFailure> {
 pub(crate) fn timetolive(call: &CommandCall) -> Result<(), CliFailure> {
     let [id] = call.exact_arguments("lease timetolive command needs lease ID as argument")?;
     let id = lease_id(id)?;
-    // As in etcd's `etcdctl`, this command ignores `--command-timeout`.
-    let client = call.client()?.with_timeout(None);
+    let client = call.client()?;
     let (response, keys) = if call.flags.bool("keys") {
         (call.try_request(client.time_to_live_with_keys(id))?, AttachedKeys::Requested)
     } else {
@@ -48,8 +47,7 @@ pub(crate) fn timetolive(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
-    let client = call.client()?.with_timeout(None);
-    let response = call.try_request(client.leases())?.map_err(bad_connection)?;
+    let response = call.try_request(call.client()?.leases())?.map_err(bad_connection)?;
     call.show(Printable::Leases(&response))
 }
 
@@ -61,7 +59,7 @@ pub(crate) fn keep_alive(call: &CommandCall) -> Result<(), CliFailure> {
         let response = call.try_request(client.keep_alive_once(id))?.map_err(bad_connection)?;
         return call.show(Printable::KeepAlive(&response));
     }
-    let mut keeper = match call.block_on(client.with_timeout(None).keep_alive(id))? {
+    let mut keeper = match call.block_on(client.keep_alive(id))? {
         Ok(keeper) => keeper,
         Err(error) if error.reason() == Reason::LeaseNotFound => return report_expired(call, id),
         Err(error) => return Err(bad_connection(error)),
@@ -71,8 +69,15 @@ pub(crate) fn keep_alive(call: &CommandCall) -> Result<(), CliFailure> {
         match renewal {
             Ok(response) => call.show(Printable::KeepAlive(&response))?,
             Err(Lost::Refused(error)) => return Err(bad_connection(error)),
-            // The lease is gone, or no member has renewed it within its TTL.
-            Err(Lost::Ended | Lost::Unanswered) => return report_expired(call, id),
+            Err(Lost::Ended) => return report_expired(call, id),
+            Err(Lost::Unanswered) => {
+                let id = hex16(id);
+                let message = format!(
+                    "no member has renewed lease {id} within its TTL; `etcdctl lease timetolive \
+                     {id}` shows whether it has expired"
+                );
+                return Err(CliFailure::new(ExitKind::BadConnection, message));
+            }
         }
         renewal = call.block_on(keeper.renewed())?;
     }

@@ -54,6 +54,23 @@ fn spaces_and_a_trailing_comma_in_endpoints_are_ignored() {
 }
 
 #[test]
+fn zero_turns_a_timeout_off() {
+    let flags = ["--command-timeout=0", "--dial-timeout=0s", "--keepalive-time=0"];
+    let settings = read(&flags, &[]).unwrap();
+    let times = [settings.command_timeout, settings.dial_timeout, settings.keep_alive_interval];
+    assert_eq!(times, [super::NEVER; 3]);
+}
+
+#[test]
+fn a_misspelled_demand_for_tls_is_not_ignored() {
+    for name in ["ETCDCTL_INSECURE_TRANSPORT", "ETCDCTL_INSECURE_DISCOVERY"] {
+        let message = read(&[], &[(name, "no")]).unwrap_err().message.unwrap();
+        assert_eq!(message, format!("{name}=\"no\" is invalid; set it to true or false"));
+        read(&[], &[(name, "false")]).unwrap();
+    }
+}
+
+#[test]
 fn an_unknown_or_invalid_environment_variable_causes_a_warning() {
     let settings = read(&[], &[("ETCDCTL_FOO", "1"), ("ETCDCTL_HEX", "zz")]).unwrap();
     assert_eq!(

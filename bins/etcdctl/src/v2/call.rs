@@ -133,7 +133,9 @@ impl V2CommandCall {
         if let Some(timeout) = self.global.duration("timeout") {
             options.header_timeout = (!timeout.is_zero()).then_some(timeout);
         }
-        options.total_timeout = self.global.duration("total-timeout").or(options.total_timeout);
+        if let Some(timeout) = self.global.duration("total-timeout") {
+            options.total_timeout = (!timeout.is_zero()).then_some(timeout);
+        }
         if self.global.is_on("debug") {
             options.trace = Some(print_curl_command);
         }

@@ -26,7 +26,7 @@ pub struct Options {
     /// either these or a client certificate in `tls`.
     pub credentials: Option<Credentials>,
     /// The timeout for connecting to a member. The same timeout then applies to the member's
-    /// response to the HTTP/2 preface.
+    /// response to the HTTP/2 preface. Zero means no limit.
     pub connect_timeout: Duration,
     /// The timeout of a call, including all retries. `None` means no limit.
     pub timeout: Option<Duration>,
@@ -34,7 +34,8 @@ pub struct Options {
     /// long while requests are in flight. Values below 10 s are raised to 10 s, because servers
     /// close connections that ping too often.
     pub keep_alive_every: Duration,
-    /// How long the client waits for a ping acknowledgement before it closes the connection.
+    /// How long the client waits for a ping acknowledgement before it closes the connection. Zero
+    /// means 20 s, as in Go's gRPC clients.
     pub keep_alive_timeout: Duration,
     /// The maximum size of a received message, in bytes.
     pub receive_bytes_max: usize,

@@ -31,6 +31,9 @@ const FAILURE_COOLDOWN: Duration = Duration::from_secs(1);
 /// too often. etcd allows one ping every 5 s, and Go's gRPC clients send at most one every 10 s.
 const KEEP_ALIVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
+/// How long Go's gRPC clients wait for the reply to a ping if that timeout is set to zero.
+const KEEP_ALIVE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
+
 /// The flow-control window of a stream, in bytes. It covers a round trip of 16 ms at 1 Gbit/s.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
@@ -111,8 +114,10 @@ impl Pool {
             CommonNamePolicy::Allowed => Connector::new(&settings, &[b"h2"]),
             CommonNamePolicy::Refused => Connector::anonymous(&settings, &[b"h2"]),
         };
-        let connector =
-            connector.with_connect_timeout(options.connect_timeout).with_proxy_of_environment();
+        let mut connector = connector.with_proxy_of_environment();
+        if let Some(timeout) = unless_zero(options.connect_timeout) {
+            connector = connector.with_connect_timeout(timeout);
+        }
         if options.tls.is_some() {
             // Load the TLS files now, so that a bad file is reported here instead of by the first
             // call.
@@ -275,7 +280,7 @@ fn new_member(
     let endpoint = Endpoint::from_shared(target.uri)
         .map_err(|_| invalid("the host or port is invalid"))?
         .http2_keep_alive_interval(keep_alive_interval(options))
-        .keep_alive_timeout(options.keep_alive_timeout)
+        .keep_alive_timeout(keep_alive_timeout(options))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
@@ -285,7 +290,7 @@ fn new_member(
         // of them.
         .http2_max_local_error_reset_streams(None);
     let sockets = Arc::new(SocketCounters::default());
-    let timeout = options.connect_timeout;
+    let timeout = unless_zero(options.connect_timeout);
     let preface_connector = PrefaceConnector { connector, timeout, sockets: Arc::clone(&sockets) };
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(preface_connector))
         .max_decoding_message_size(options.receive_bytes_max);
@@ -305,11 +310,19 @@ fn keep_alive_interval(options: &Options) -> Duration {
     options.keep_alive_every.max(KEEP_ALIVE_INTERVAL_MIN)
 }
 
+fn keep_alive_timeout(options: &Options) -> Duration {
+    unless_zero(options.keep_alive_timeout).unwrap_or(KEEP_ALIVE_TIMEOUT_DEFAULT)
+}
+
+fn unless_zero(duration: Duration) -> Option<Duration> {
+    (!duration.is_zero()).then_some(duration)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::keep_alive_interval;
+    use super::{keep_alive_interval, keep_alive_timeout};
     use crate::Options;
 
     /// `etcdctl` has a default of 2 s, but etcd closes connections that send pings so often.
@@ -320,5 +333,11 @@ mod tests {
             keep_alive_interval(&Options { keep_alive_every, ..Options::new(["a:1"]) }).as_secs()
         };
         assert_eq!((interval(2), interval(30)), (10, 30));
+    }
+
+    #[test]
+    fn a_ping_timeout_of_zero_does_not_close_the_connection_at_the_first_ping() {
+        let options = Options { keep_alive_timeout: Duration::ZERO, ..Options::new(["a:1"]) };
+        assert_eq!(keep_alive_timeout(&options), Duration::from_secs(20));
     }
 }

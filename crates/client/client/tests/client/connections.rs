@@ -37,6 +37,26 @@ async fn a_member_is_reached_at_a_unix_socket() {
     soon(relay).await.expect("it does not panic");
 }
 
+#[tokio::test]
+async fn a_connect_timeout_of_zero_means_no_limit() {
+    let member = MockMember::start();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
+    let endpoints = [listener.local_addr().expect("it is bound").to_string()];
+    let client = Client::new(Options { connect_timeout: Duration::ZERO, ..options(endpoints) });
+    let client = client.expect("it is an endpoint");
+    let slow_relay = async {
+        let (mut client_side, _) = listener.accept().await.expect("the client connects");
+        client_side.readable().await.expect("the client sends its preface");
+        advance_clock(Duration::from_secs(3)).await;
+        let mut member_side = TcpStream::connect(member.address).await.expect("it listens");
+        copy_bidirectional(&mut client_side, &mut member_side).await
+    };
+    tokio::select! {
+        response = client.put(Put::new("a", "1")) => drop(response.expect("the member answers")),
+        end = slow_relay => panic!("the client has closed its connection: {end:?}"),
+    }
+}
+
 /// The first endpoint is a listener with a full accept backlog, so the kernel drops connection
 /// attempts.
 #[tokio::test]
