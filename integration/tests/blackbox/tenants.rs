@@ -122,16 +122,23 @@ fn a_byte_quota_allows_shrinking_and_makes_du_exact() {
 }
 
 #[test]
-fn setting_one_limit_warns_that_it_removes_the_other() {
+fn setting_one_limit_keeps_the_other_unless_it_is_replaced() {
     let cluster = Cluster::start(1);
     let ctl = cluster.own_etcdctl();
-    let warnings = |line| String::from_utf8(ctl.output(&words(line), "").stderr).expect(line);
-    run_with_retries(&ctl, "quota set a/ --bytes=1KiB");
-    assert_eq!(warnings("quota set a/ --bytes=2KiB"), "");
-    assert!(warnings("quota set a/ --keys=5").contains("removed the earlier limit --bytes=2048;"));
-    run_with_retries(&ctl, "limit set ann --watchers=3");
-    let warning = warnings("limit set ann --requests-per-second=9");
-    assert!(warning.contains("removed the earlier limit --watchers=3;"), "{warning}");
+    run_with_retries(&ctl, "quota set a/b/ --bytes=1 --keys=1");
+    for (line, expected) in [
+        ("quota set a/ --keys=5", "bytes 0 B of unlimited, keys 0 of 5"),
+        ("quota set a/ --bytes=2MB", "bytes 0 B of 2.0 MB, keys 0 of 5"),
+        ("quota set a/ --keys=0", "bytes 0 B of 2.0 MB, keys 0 of 0"),
+        ("quota set a/ --keys=7 --replace", "bytes 0 B of unlimited, keys 0 of 7"),
+        ("limit set ann --watchers=3", "second unlimited, watchers 3"),
+        ("limit set ann --requests-per-second=9", "second 9, watchers 3"),
+        ("limit set ann --watchers=4", "second 9, watchers 4"),
+        ("limit set ann --watchers=4 --replace", "second unlimited, watchers 4"),
+    ] {
+        let printed = run_with_retries(&ctl, line);
+        assert!(printed.trim_end().ends_with(expected), "{line}: {printed}");
+    }
 }
 
 #[test]

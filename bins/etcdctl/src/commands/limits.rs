@@ -24,8 +24,8 @@ pub(crate) static QUOTA_COMMANDS: [Command; 3] = [
         "set",
         "<prefix>",
         "Sets the quota of all keys that begin with a prefix.\n\n\
-         It replaces an earlier quota of this prefix: without --bytes or --keys, that value has\n\
-         no limit. The bytes are those of the present keys and their values, without history.",
+         A limit that you omit keeps its value. The bytes are those of the present keys and their\n\
+         values, without history.",
         set_quota,
     )
     .examples(&["etcdctl quota set /team-a/ --bytes 10MiB --keys 5000"])
@@ -46,20 +46,24 @@ pub(crate) static LIMIT_COMMANDS: [Command; 3] = [
         "set",
         "<user>",
         "Sets a user's rate limit and watcher limit.\n\n\
-         It replaces earlier limits of this user: without --requests-per-second or --watchers,\n\
-         that value has no limit. Each member counts the requests and watchers that it serves.",
+         A limit that you omit keeps its value. Each member counts the requests and watchers that\n\
+         it serves.",
         set_limit,
     )
     .examples(&["etcdctl limit set shop --requests-per-second 100 --watchers 50"])
     .flags(&LIMIT_FLAGS),
 ];
 
-static QUOTA_FLAGS: [Flag; 2] = [
+static QUOTA_FLAGS: [Flag; 3] = [
     Flag::new("bytes", FlagType::String, "maximum bytes of keys and values, such as 10MiB or 2GB"),
     Flag::new("keys", FlagType::Int, "maximum number of keys"),
+    REPLACE,
 ];
 
-static LIMIT_FLAGS: [Flag; 2] = [
+const REPLACE: Flag = Flag::new("replace", FlagType::Bool, "remove the limit that is omitted");
+
+static LIMIT_FLAGS: [Flag; 3] = [
+    REPLACE,
     Flag::new("requests-per-second", FlagType::Int, "rate limit on each member"),
     Flag::new("watchers", FlagType::Int, "maximum watchers on each member"),
 ];
@@ -70,13 +74,11 @@ fn set_quota(call: &CommandCall) -> Result<(), CliFailure> {
     if bytes.or(keys).is_none() {
         return Err(CliFailure::bad_arguments("quota set needs --bytes or --keys"));
     }
-    let previous = previous_limits(call, [bytes, keys])?.quotas;
+    let quotas = limits_to_keep(call, [bytes, keys])?.quotas;
+    let kept = quotas.into_iter().find(|quota| quota.prefix == prefix).unwrap_or_default();
+    let (bytes, keys) = (bytes.or(kept.bytes_max), keys.or(kept.keys_max));
     let mut list =
         send_change(call, &LimitChange::SetQuota(PrefixQuota::new(prefix.clone(), bytes, keys)))?;
-    if let Some(previous) = previous.iter().find(|quota| quota.prefix == prefix) {
-        warn_if_removed("bytes", previous.bytes_max, bytes);
-        warn_if_removed("keys", previous.keys_max, keys);
-    }
     list.quotas.retain(|quota| quota.prefix == prefix);
     show_quotas(call, list)
 }
@@ -101,13 +103,11 @@ fn set_limit(call: &CommandCall) -> Result<(), CliFailure> {
             "limit set needs --requests-per-second or --watchers",
         ));
     }
-    let previous = previous_limits(call, [rate, watchers])?.users;
+    let limits = limits_to_keep(call, [rate, watchers])?.users;
+    let kept = limits.into_iter().find(|limit| limit.user == user).unwrap_or_default();
+    let (rate, watchers) = (rate.or(kept.requests_per_second), watchers.or(kept.watchers_max));
     let mut list =
         send_change(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
-    if let Some(previous) = previous.iter().find(|limit| limit.user == user) {
-        warn_if_removed("requests-per-second", previous.requests_per_second, rate);
-        warn_if_removed("watchers", previous.watchers_max, watchers);
-    }
     list.users.retain(|limit| limit.user == user);
     show_limits(call, list)
 }
@@ -123,22 +123,12 @@ fn delete_limit(call: &CommandCall) -> Result<(), CliFailure> {
     show_deleted(call, "Limits", "user", user.as_bytes())
 }
 
-/// Reads the current limits, so that `set` can warn if it removes one. The request is skipped if
-/// both new `values` are set, because then no limit is removed.
-fn previous_limits(call: &CommandCall, values: [Option<u64>; 2]) -> Result<LimitList, CliFailure> {
-    if values.contains(&None) {
+/// Reads the current limits, if `set` needs them to fill in one of the new `values`.
+fn limits_to_keep(call: &CommandCall, values: [Option<u64>; 2]) -> Result<LimitList, CliFailure> {
+    if values.contains(&None) && !call.flags.bool("replace") {
         call.request(call.client()?.limits())
     } else {
         Ok(LimitList::default())
-    }
-}
-
-fn warn_if_removed(flag: &str, previous: Option<u64>, new: Option<u64>) {
-    if let (Some(previous), None) = (previous, new) {
-        eprintln!(
-            "Warning: this removed the earlier limit --{flag}={previous}; to keep it, run the \
-             command again with that flag too"
-        );
     }
 }
 
@@ -184,7 +174,9 @@ fn size_flag(call: &CommandCall, flag: &str) -> Result<Option<u64>, CliFailure> 
 fn count_flag(call: &CommandCall, flag: &str, min: u64) -> Result<Option<u64>, CliFailure> {
     let value = u64::try_from(call.flags.int(flag)).ok().filter(|value| *value >= min);
     let invalid = || {
-        CliFailure::bad_arguments(format!("--{flag} must be at least {min}; omit it for no limit"))
+        CliFailure::bad_arguments(format!(
+            "--{flag} must be at least {min}; to remove this limit, omit it and pass --replace"
+        ))
     };
     call.flags.is_set(flag).then(|| value.ok_or_else(invalid)).transpose()
 }

@@ -19,16 +19,14 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
             "quota",
             "prefix",
             "a quota",
-            "delete keys, or raise the quota with `etcdctl quota set PREFIX --keys=KEYS`, \
-             repeating its other limit",
+            "delete keys, or raise the quota with `etcdctl quota set PREFIX --keys=KEYS`",
             "etcdctl quota list",
         ),
         (
             "user",
             "user",
             "a user's limit",
-            "slow the user down, or run `etcdctl limit set USER --requests-per-second=RATE`, \
-             repeating its other limits",
+            "slow the user down, or run `etcdctl limit set USER --requests-per-second=RATE`",
             "etcdctl limit list",
         ),
         (
