@@ -31,7 +31,7 @@ fn etcd(flags: &[&str]) -> (Cluster, Etcdctl) {
 fn fill(ctl: &Etcdctl, pairs: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) {
     let line = |key: &str, value: &str| format!("{}\n", json!({"key": key, "value": value}));
     let lines = pairs.into_iter().map(|(key, value)| line(key.as_ref(), value.as_ref()));
-    ctl.run_with_input(&["import", "-"], &lines.collect::<String>());
+    ctl.run_with_input(&["import", "-", "--skip-encryption-check"], &lines.collect::<String>());
 }
 
 fn rows(ctl: &Etcdctl, arguments: &[&str]) -> Vec<Value> {

@@ -27,7 +27,7 @@ fn keys_and_leases_migrate_from_kine_and_the_revision_does_not_decrease() {
 
     kine.run(&["export", "-o", &path("keys")]);
     assert_eq!(kine.run(&["export", &format!("--rev={revision}")]), kine.run(&["export"]));
-    interim.own_etcdctl().run(&["import", &path("keys")]);
+    interim.own_etcdctl().run(&["import", &path("keys"), "--allow-lower-revision"]);
     interim.own_etcdctl().run(&["snapshot", "save", &path("snapshot")]);
     let mut restore = Command::new(Server::under_test().sibling("etcdutl"));
     restore.args(["snapshot", "restore", &path("snapshot"), "--mark-compacted"]);

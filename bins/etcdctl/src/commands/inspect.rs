@@ -17,13 +17,19 @@ use tools::inspect::{KeyReadError, RevisionView};
 use crate::call::{CommandCall, timeout_cause};
 use crate::command::CommandFn;
 use crate::commands::times::{self, TimeFlag};
-use crate::failure::CliFailure;
+use crate::failure::{CliFailure, ExitKind};
 use crate::features;
 use crate::flags::{Flag, FlagType};
 
 const SEPARATOR: Flag =
     Flag::new("separator", FlagType::String, "character that ends each level of a key")
         .default("/");
+
+const SKIP_ENCRYPTION_CHECK: Flag = Flag::new(
+    "skip-encryption-check",
+    FlagType::Bool,
+    "write Kubernetes objects whose encryption key is not in use",
+);
 
 /// The largest `--depth`.
 const DEPTH_MAX: i64 = tools::inspect::DEPTH_MAX as i64;
@@ -111,9 +117,9 @@ fn with_context(context: &str, failure: CliFailure) -> CliFailure {
     }
 }
 
-/// Tells the user that each Kubernetes object is written in its own revision, and warns about
-/// encrypted objects that may become unreadable.
-fn warn_about_objects(
+/// Tells the user that each Kubernetes object is written in its own revision. Fails if the API
+/// server may be unable to decrypt one.
+fn check_objects(
     call: &CommandCall,
     client: &client::Client,
     object_count: u64,
@@ -122,8 +128,19 @@ fn warn_about_objects(
     if object_count > 0 {
         eprintln!("Kubernetes objects: {object_count}; each gets a revision of its own");
     }
-    for warning in call.block_on(encryption_keys.warnings(client))? {
-        eprintln!("Warning: {warning}");
+    if call.flags.bool(SKIP_ENCRYPTION_CHECK.name) {
+        return Ok(());
     }
-    Ok(())
+    let problems = call.block_on(encryption_keys.problems(client))?;
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "no key was changed, because one object that the API server cannot decrypt makes every \
+         list of its resource type fail:\n  {}\nAdd these keys to its EncryptionConfiguration, or \
+         the identity provider for plaintext, and then pass --{}",
+        problems.join("\n  "),
+        SKIP_ENCRYPTION_CHECK.name
+    );
+    Err(CliFailure::new(ExitKind::Error, message))
 }

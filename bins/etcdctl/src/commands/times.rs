@@ -77,11 +77,36 @@ pub(crate) fn fetch_all_time_maps(
     call: &CommandCall,
     client: &Client,
 ) -> Result<Vec<TimesResponse>, CliFailure> {
-    let timeout = Some(call.settings()?.dial_timeout);
+    let settings = call.settings()?;
+    let timeout = Some(settings.dial_timeout.min(settings.command_timeout));
     let endpoints = client.endpoints().iter().filter(|_| client.endpoints().len() > 1);
     let requests = endpoints
         .map(async |endpoint| client.at(endpoint)?.with_timeout(timeout).revision_times().await);
     Ok(call.block_on(join_all(requests))?.into_iter().flatten().flatten().collect())
+}
+
+/// Handles a time of day that the user may have read from either of two clocks, which are `skew_s`
+/// apart. If they select different revisions, a command that writes must not guess.
+fn check_skew(
+    call: &CommandCall,
+    skew_s: i64,
+    by_member_clock: i64,
+    by_local_clock: Option<i64>,
+) -> Result<(), CliFailure> {
+    if by_local_clock == Some(by_member_clock) {
+        return Ok(());
+    }
+    let skew = format!("times follow the member's clock, which is {skew_s}s off this one");
+    if call.flags.command != ["rollback"] {
+        eprintln!("Warning: {skew}");
+        return Ok(());
+    }
+    let local = by_local_clock.map(|revision| format!("\n  --rev {revision}  (by this clock)"));
+    let message = format!(
+        "{skew}; replace --time with:\n  --rev {by_member_clock}  (by the member's clock){}",
+        local.unwrap_or_default()
+    );
+    Err(CliFailure::new(ExitKind::Error, message))
 }
 
 /// Formats a Unix time in the local time zone, in a form that the time flags accept.
@@ -125,12 +150,14 @@ impl TimeFlag {
         let first_response = call.request(client.revision_times())?;
         let now = Timestamp::now().as_second();
         let look_up = |response: TimesResponse| {
-            let lookup =
-                self.resolve_in_map(&TimeMap::decode(&response.time_map), response.now_seconds);
-            (lookup, (now - response.now_seconds).abs())
+            let map = TimeMap::decode(&response.time_map);
+            let lookup = self.resolve_in_map(&map, response.now_seconds);
+            (lookup, (now - response.now_seconds).abs(), map)
         };
         let mut lookups = Vec::from_iter(first_response.map(look_up));
-        if lookups.iter().all(|(lookup, skew_s)| lookup.revision.is_err() || *skew_s > TOLERANCE_S)
+        if lookups
+            .iter()
+            .all(|(lookup, skew_s, _)| lookup.revision.is_err() || *skew_s > TOLERANCE_S)
         {
             lookups.extend(fetch_all_time_maps(call, client)?.into_iter().map(look_up));
         }
@@ -138,9 +165,14 @@ impl TimeFlag {
         let best = lookups
             .into_iter()
             .min_by_key(|candidate| (candidate.1 > TOLERANCE_S, candidate.0.revision.is_err()));
-        let (lookup, skew_s) = best.ok_or_else(|| self.unsupported("this server"))?;
-        if skew_s > TOLERANCE_S {
-            eprintln!("Warning: times follow the member's clock, which is {skew_s}s off this one");
+        let (lookup, skew_s, map) = best.ok_or_else(|| self.unsupported("this server"))?;
+        // A relative time is the same on both clocks.
+        if let (PastTime::At(_), Ok(revision)) = (self.time, &lookup.revision)
+            && skew_s > TOLERANCE_S
+        {
+            let member_time_s = lookup.requested_s + lookup.now_s - now;
+            let by_local_clock = map.revision_by_current_clock(member_time_s).ok();
+            check_skew(call, skew_s, *revision, by_local_clock)?;
         }
         Ok(lookup)
     }

@@ -178,7 +178,7 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
 
         let rollback =
             ["rollback", "filler", "-y", "--from-backup", &target, "--time", &time, "--plan-file"];
-        let rollback = [&rollback[..], &[&plan]].concat();
+        let rollback = [&rollback[..], &[&plan, "--exact"]].concat();
         assert!(etcdctl.try_run(&rollback).unwrap_err().contains("pass --other-history"));
         etcdctl.run(&[&rollback[..], &["--other-history"]].concat());
         assert_eq!(etcdctl.run(&["get", "filler"]), "filler\nlost\n");

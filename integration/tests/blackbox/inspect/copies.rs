@@ -48,6 +48,29 @@ fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
 }
 
 #[test]
+fn kubernetes_objects_move_to_a_lower_revision_only_on_request() {
+    let [(_old_cluster, old), (_new_cluster, new)] = [etcdd(), etcdd()];
+    fill(&old, [("/registry/pods/shop/web", POD)]);
+    for value in ["1", "2", "3", "4"] {
+        old.run(&["put", "/app/k", value]);
+    }
+    let export = old.run(&["export"]);
+    let error = new.try_run_with_input(&["import", "-"], &export).unwrap_err();
+    for text in ["from revision 6", "at revision 1", "etcdutl snapshot restore"] {
+        assert!(error.contains(text), "{error}");
+    }
+    assert_eq!(revision(&new), 1);
+
+    let import = |ctl: &Etcdctl, flag, input: &str, counts: &str| {
+        let output = ctl.run_with_input(&["import", "-", flag], input);
+        assert!(output.contains(counts), "{output}");
+    };
+    import(&old, "--", &export, "2 unchanged");
+    import(&new, "--", &old.run(&["export", "/app/"]), "1 created");
+    import(&new, "--allow-lower-revision", &export, "1 created, 0 updated, 1 unchanged");
+}
+
+#[test]
 fn old_revisions_are_compared_and_exported() {
     let (_cluster, ctl) = etcdd();
     // The import writes the pod in a separate revision.
@@ -91,6 +114,7 @@ fn an_import_reports_a_bad_line_and_writes_nothing() {
         (r#"{"key":"b","value":"","lease":"1"}"#, "`lease` needs a `ttl`"),
         (r#"{"key":"b","value":"","lease":"1","ttl":"1h"}"#, "`ttl` must be an integer"),
         (r#"{"key":"b","value":"","lease":"x","ttl":5}"#, "`lease` must be"),
+        (r#"{"key":"b","value":"","revision":0}"#, "`revision` must be"),
         (r#"{"key":"a","value":"2"}"#, "same key as line 1"),
         (&large(1_000), "larger than --max-request-bytes"),
         (&large(20_000), "larger than --max-request-bytes"),

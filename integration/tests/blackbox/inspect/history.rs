@@ -58,7 +58,7 @@ fn a_time_selects_a_revision_in_each_command_and_survives_a_restart() {
         ("export --time", "\"old\""),
         ("diff --from-time", "~ k"),
         ("history k --from-time", "updated"),
-        ("rollback k --dry-run --time", "revert"),
+        ("rollback k --exact --dry-run --time", "revert"),
     ] {
         let [printed, stderr] = run(&ctl, &format!("{command}={time}"));
         assert!(

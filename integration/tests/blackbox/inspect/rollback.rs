@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use integration::{Etcdctl, Server, WAIT_MAX, succeed};
+use integration::{Cluster, Etcdctl, Server, WAIT_MAX, succeed};
 
 use super::{check_fails, etcd, etcdd, fill, recorded_time, rows, run, start};
 use crate::autopilot::{RECIPIENT, identity_files};
+use crate::doctor::members::set_faults;
 
 fn contents(ctl: &Etcdctl) -> String {
     ctl.run(&["get", "", "--prefix"]).trim().replace('\n', " ")
@@ -27,7 +28,7 @@ fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
         fill(&ctl, [("/a/changed", "2"), ("/a/new", "2"), ("/b", "2")]);
         run(&ctl, "del --prefix -- -");
         let before = contents(&ctl);
-        let [plan, stderr] = run(&ctl, "rollback --rev=2 --yes -- /a/ /a/c -'\t$x/");
+        let [plan, stderr] = run(&ctl, "rollback --rev=2 --yes --prefix -- /a/ /a/c -'\t$x/");
         assert_eq!(plan, "restore  -'\\t$x/gone\nrevert   /a/changed\ndelete   /a/new\n");
         assert!(
             stderr.contains("3 written, 0 already done, 0 left alone, at revision 5"),
@@ -64,16 +65,16 @@ fn revisions_are_undone_from_the_newest_to_the_oldest() {
     }
     check_fails(
         &ctl,
-        &["rollback", "k", "--undo-rev=3", "-y"],
+        &["rollback", "k", "--prefix", "--undo-rev=3", "-y"],
         "0 to revert, 0 to delete, 1 to skip",
     );
     check_fails(
         &ctl,
-        &["rollback", "k", "--undo-rev=4", "-y", "--max-request-bytes=50"],
+        &["rollback", "k", "--prefix", "--undo-rev=4", "-y", "--max-request-bytes=50"],
         "of at least",
     );
-    run(&ctl, "rollback k --undo-rev=4 -y");
-    run(&ctl, "rollback k --undo-rev=3 -y");
+    run(&ctl, "rollback k --prefix --undo-rev=4 -y");
+    run(&ctl, "rollback k --prefix --undo-rev=3 -y");
     assert_eq!(contents(&ctl), "k 1");
 }
 
@@ -83,14 +84,50 @@ fn nothing_is_written_without_a_scope_a_revision_and_confirmation() {
     fill(&ctl, [("a", "1"), ("ab", "1")]);
     check_fails(&ctl, &["rollback", "--rev=1", "-y"], "--all for the whole keyspace");
     check_fails(&ctl, &["rollback", "a", "", "--rev=1", "-y"], "--all for the whole keyspace");
-    check_fails(&ctl, &["rollback", "a", "-y"], "rollback needs --rev");
-    check_fails(&ctl, &["rollback", "a", "--rev=9", "-y"], "future revision");
-    check_fails(&ctl, &["rollback", "a", "--rev=1", "--from-backup=", "-y"], "empty string");
-    check_fails(&ctl, &["rollback", "a", "--rev=1"], "not confirmed");
+    check_fails(&ctl, &["rollback", "a", "--prefix", "-y"], "rollback needs --rev");
+    check_fails(&ctl, &["rollback", "a", "--prefix", "--rev=9", "-y"], "future revision");
+    check_fails(
+        &ctl,
+        &["rollback", "a", "--prefix", "--rev=1", "--from-backup=", "-y"],
+        "empty string",
+    );
+    check_fails(&ctl, &["rollback", "a", "--prefix", "--rev=1"], "not confirmed");
     assert_eq!(rows(&ctl, &["rollback", "--all", "--rev=1", "--dry-run", "-y"]).len(), 2);
     assert_eq!(contents(&ctl), "a 1 ab 1");
     run(&ctl, "rollback a --exact --rev=1 -y");
     assert_eq!(contents(&ctl), "ab 1");
+}
+
+#[test]
+fn a_name_without_a_final_slash_is_a_prefix_only_on_request() {
+    let (_cluster, ctl) = etcdd();
+    fill(&ctl, [("/app/new", "1"), ("/apple/new", "1")]);
+    for source in ["--rev=1", "--undo-rev=2"] {
+        check_fails(&ctl, &["rollback", "/b/", "/app", source, "-y"], r#"write "/app/""#);
+    }
+    run(&ctl, "rollback /app/ --rev=1 -y");
+    assert_eq!(contents(&ctl), "/apple/new 1");
+    let [_, stderr] = run(&ctl, "rollback /app --prefix --rev=1 -y");
+    assert_eq!(contents(&ctl), "");
+    undo(&ctl, &stderr);
+    assert_eq!(contents(&ctl), "/apple/new 1");
+}
+
+#[test]
+fn a_rollback_does_not_guess_which_of_two_clocks_a_time_comes_from() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    set_faults(&mut cluster, 0, &["FAULT_CLOCK_AHEAD_S=3600"]);
+    cluster.start_all();
+    let ctl = cluster.own_etcdctl();
+    run(&ctl, "put /k old");
+    let time = recorded_time(&ctl);
+    run(&ctl, "put /k new");
+    let advice = "--rev 2  (by the member's clock)";
+    check_fails(&ctl, &["rollback", "/", "-y", "--time", &time], advice);
+    assert_eq!(ctl.run(&["get", "/k", "--time", &time]), "/k\nold\n");
+    recorded_time(&ctl);
+    run(&ctl, "rollback / -y --time=0s");
+    assert_eq!(contents(&ctl), "/k new");
 }
 
 #[test]
@@ -119,6 +156,7 @@ fn leased_keys_are_listed_and_never_outlive_their_lease() {
     run(&ctl, "del /alive");
     ctl.run(&["lease", "revoke", &ended]);
     assert_eq!(run(&ctl, "rollback / --rev=3 -y")[0].matches("(leased;").count(), 2);
+    check_fails(&ctl, &["rollback", "/alive", "--exact", "--rev=3", "-y"], "not rolled back: 1");
     run(&ctl, "put /plain 1");
     let [_, stderr] = run(&ctl, "rollback / --prefix --rev=3 -y");
     assert!(stderr.contains("1 written, 0 already done, 2 left alone"), "{stderr}");
@@ -176,7 +214,7 @@ fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
     ] {
         run(&ctl, line);
     }
-    run(&ctl, &format!("rollback k --rev=1 --dry-run --plan-file={plan}"));
+    run(&ctl, &format!("rollback k --prefix --rev=1 --dry-run --plan-file={plan}"));
     let member = &mut cluster.members[0];
     member.kill();
     member.wipe();
@@ -190,14 +228,27 @@ fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
     check_fails(&ctl, &["rollback", "-y", "--resume", &plan], "before this one was restored");
     check_fails(
         &ctl,
-        &["rollback", "k", "-y", "--from-snapshot", &db, "--time", &recorded_time(&ctl)],
+        &[
+            "rollback",
+            "k",
+            "--prefix",
+            "-y",
+            "--from-snapshot",
+            &db,
+            "--time",
+            &recorded_time(&ctl),
+        ],
         "no times",
     );
-    check_fails(&ctl, &["rollback", "k", "-y", "--from-backup", &backups], "pass --other-history");
+    check_fails(
+        &ctl,
+        &["rollback", "k", "--prefix", "-y", "--from-backup", &backups],
+        "pass --other-history",
+    );
     for (flags, expected) in
         [("--rev=2", "k shared"), ("--number=1 --other-history", "k discarded")]
     {
-        run(&ctl, &format!("rollback k -y --from-backup={backups} {flags}"));
+        run(&ctl, &format!("rollback k --prefix -y --from-backup={backups} {flags}"));
         assert_eq!(contents(&ctl), expected);
     }
 }
@@ -210,7 +261,7 @@ fn the_keys_reveal_a_plan_or_a_snapshot_of_another_history() {
     for line in [
         "put k old",
         &format!("snapshot save {db}"),
-        &format!("rollback k --rev=1 --dry-run --plan-file={plan}"),
+        &format!("rollback k --prefix --rev=1 --dry-run --plan-file={plan}"),
     ] {
         run(&ctl, line);
     }
@@ -219,7 +270,11 @@ fn the_keys_reveal_a_plan_or_a_snapshot_of_another_history() {
     cluster.members[0].start();
     run(&ctl, "put k new");
     check_fails(&ctl, &["rollback", "-y", "--resume", &plan], "another cluster");
-    check_fails(&ctl, &["rollback", "k", "-y", "--from-snapshot", &db], "pass --other-history");
+    check_fails(
+        &ctl,
+        &["rollback", "k", "--prefix", "-y", "--from-snapshot", &db],
+        "pass --other-history",
+    );
     assert_eq!(contents(&ctl), "k new");
 }
 
@@ -304,26 +359,56 @@ fn each_kubernetes_object_gets_a_revision_and_other_keys_share_one() {
 }
 
 #[test]
-fn a_plan_warns_about_an_encryption_key_that_no_current_object_uses() {
+fn objects_under_an_encryption_key_that_no_current_object_uses_are_refused() {
     let (_cluster, ctl) = etcdd();
     let put = |key: &str, value: &str| run(&ctl, &format!("put /registry/{key} {value}"));
-    let warnings = |revision: i64| {
-        let [_, stderr] =
-            run(&ctl, &format!("rollback /registry/secrets/ --dry-run --rev={revision}"));
-        String::from_iter(stderr.lines().filter(|line| line.starts_with("Warning")))
+    let refusal = |revision: i64| {
+        let revision = format!("--rev={revision}");
+        let export = ctl.run(&["export", &revision]);
+        let rollback = ctl.try_run(&["rollback", "/registry/secrets/", "--dry-run", &revision]);
+        let import = ctl.try_run_with_input(&["import", "-", "--dry-run"], &export);
+        let [rollback, import] = [rollback, import].map(|result| {
+            let stderr = result.err().unwrap_or_default();
+            stderr.rsplit("Error: ").next().unwrap_or_default().to_owned()
+        });
+        assert_eq!(rollback, import);
+        rollback
     };
     for value in ["plain", "k8s:enc:aescbc:v1:old:1", "k8s:enc:aescbc:v1:new:1"] {
         put("secrets/shop/login", value);
     }
     put("secrets/shop/login", "k8s:enc:aescbc:v1:new:2");
-    assert!(warnings(2).contains("are not encrypted"));
-    assert!(warnings(3).contains("the key aescbc:v1:old, which no current object"));
-    assert_eq!(warnings(4), "");
+    assert!(refusal(2).contains("are not encrypted"));
+    assert!(refusal(3).contains("the key aescbc:v1:old, which no current object"));
+    assert_eq!(refusal(4), "");
 
     run(&ctl, "del /registry/secrets/ --prefix");
+    assert_eq!(refusal(3), "", "without any object, no key is retired");
     put("configmaps/shop/prices", "k8s:enc:aescbc:v1:new:3");
-    assert!(warnings(3).contains("aescbc:v1:old"));
-    assert_eq!([warnings(2), warnings(4)], ["", ""]);
+    assert!(refusal(3).contains("aescbc:v1:old"));
+    assert_eq!([refusal(2), refusal(4)], ["", ""]);
+
+    let (before, export) = (contents(&ctl), ctl.run(&["export", "--rev=3"]));
+    let rollback = ["rollback", "/registry/secrets/", "--rev=3", "-y", "--skip-encryption-check"];
+    check_fails(&ctl, &rollback[..4], "pass --skip-encryption-check");
+    ctl.try_run_with_input(&["import", "-"], &export).expect_err("the key is retired");
+    assert_eq!(contents(&ctl), before);
+    ctl.run(&rollback);
+    run(&ctl, "del /registry/secrets/shop/login");
+    let imported = ctl.run_with_input(&["import", "-", "--skip-encryption-check"], &export);
+    assert!(imported.contains("1 created"), "{imported}");
+}
+
+#[test]
+fn plaintext_objects_need_no_permission_for_their_whole_resource_type() {
+    let (_cluster, mut ctl) = etcdd();
+    let setup = "put /registry/pods/shop/web 1; del /registry/pods/shop/web; user add root:p; \
+                 user add app:p; role add app; user grant-role app app; \
+                 role grant-permission app readwrite --prefix /registry/pods/shop/; auth enable";
+    setup.split("; ").for_each(|line| drop(run(&ctl, line)));
+    ctl.flags.push("--user=app:p".to_owned());
+    let [plan, _] = run(&ctl, "rollback /registry/pods/shop/ --rev=2 -y");
+    assert_eq!(plan, "restore  /registry/pods/shop/web\n");
 }
 
 #[test]
@@ -349,11 +434,15 @@ fn a_namespace_works_with_the_history_but_not_with_backups() {
     let proxy =
         integration::Relay::proxy(Server::under_test(), &cluster.endpoints(), &["--namespace=/t/"]);
     let inside = ctl.to(std::slice::from_ref(&proxy.url));
-    for line in ["put k 1", "del k", "rollback k --rev=2 -y"] {
+    for line in ["put k 1", "del k", "rollback k --prefix --rev=2 -y"] {
         run(&inside, line);
     }
     assert_eq!(contents(&ctl), "/t/k 1");
-    check_fails(&inside, &["rollback", "k", "--from-backup=backups"], "this proxy has a namespace");
+    check_fails(
+        &inside,
+        &["rollback", "k", "--prefix", "--from-backup=backups"],
+        "this proxy has a namespace",
+    );
 }
 
 #[test]
@@ -384,11 +473,11 @@ fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
     for line in ["del k", &save, "compaction 4", &format!("{save} --full")] {
         run(&ctl, line);
     }
-    check_fails(&ctl, &["rollback", "k", "--time", &time], "pass --from-backup");
+    check_fails(&ctl, &["rollback", "k", "--prefix", "--time", &time], "pass --from-backup");
     let flags = format!("{dir}/backups --identity-file={identity} --time={time}");
-    run(&ctl, &format!("rollback k -y --from-backup={flags}"));
+    run(&ctl, &format!("rollback k --prefix -y --from-backup={flags}"));
     assert_eq!(contents(&ctl), "k second");
-    run(&ctl, &format!("rollback k -y --from-snapshot={dir}/db"));
+    run(&ctl, &format!("rollback k --prefix -y --from-snapshot={dir}/db"));
     assert_eq!(contents(&ctl), "k first");
     let offline = format!("get k --snapshot={flags}");
     assert_eq!(succeed(Command::new(&ctl.path).args(offline.split(' '))), "k\nsecond\n");
@@ -431,7 +520,7 @@ fn a_rollback_needs_permission_only_for_its_keys() {
             run(&ctl, line);
         }
         ctl.flags.push("--user=app:pw".to_owned());
-        check_fails(&ctl, &["rollback", "k", "--rev=2", "-y"], "permission denied");
+        check_fails(&ctl, &["rollback", "k", "--prefix", "--rev=2", "-y"], "permission denied");
         assert!(!run(&ctl, "rollback k --exact --rev=2 -y")[1].contains(":pw"));
         assert_eq!(rows(&ctl, &["history", "k"]).len(), 3);
     }
@@ -454,7 +543,7 @@ fn a_few_changes_among_many_keys_are_found_without_a_scan() {
         rows.into_iter().map(|mut row| row["key"].take()).collect()
     };
     assert_eq!([keys("--from-rev"), keys("--to-rev")], [["k10001", "k10002", "k4"]; 2]);
-    let [plan, _] = run(&ctl, &format!("rollback k --rev={before} --yes"));
+    let [plan, _] = run(&ctl, &format!("rollback k --prefix --rev={before} --yes"));
     assert_eq!(plan, "revert   k10001\nrestore  k10002\ndelete   k4\n");
     assert!(!has_scanned());
 

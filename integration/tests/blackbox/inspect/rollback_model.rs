@@ -112,7 +112,7 @@ fn check(cluster: &Cluster, ctl: &Etcdctl, seed: u64) {
     let file = format!("{}/plan-{seed}", cluster.path().display());
     let line = format!(
         "rollback {} --rev={revision} --deleted-only={deleted_only} --include-leased={leased} \
-         --max-txn-ops={ops} --plan-file={file}",
+         --prefix --max-txn-ops={ops} --plan-file={file}",
         prefixes.join(" ")
     );
     let (mut rollback, mut touched) =

@@ -3,22 +3,29 @@
 use std::fs::File;
 use std::io::{BufReader, Read, stdin};
 
+use client::{Client, Get};
 use go::{os_error_message, quote};
 use tools::inspect::{
     self, Cell, CheckedInput, ImportError, ImportOptions, ImportStats, LineError, LineProblem,
 };
 
-use super::{warn_about_objects, with_context};
+use super::{SKIP_ENCRYPTION_CHECK, check_objects, with_context};
 use crate::call::{CommandCall, timeout_cause};
 use crate::commands::path;
 use crate::commands::report::RowPrinter;
 use crate::failure::{CliFailure, ExitKind};
 use crate::flags::{Flag, FlagType};
 
-pub(crate) static FLAGS: [Flag; 3] = [
+pub(crate) static FLAGS: [Flag; 5] = [
+    Flag::new(
+        "allow-lower-revision",
+        FlagType::Bool,
+        "write Kubernetes objects from a higher revision",
+    ),
     Flag::new("dry-run", FlagType::Bool, "check the file and count the changes, but write nothing"),
     Flag::new("ignore-leases", FlagType::Bool, "write all keys without leases"),
     Flag::new("keep-existing", FlagType::Bool, "write only keys that do not exist"),
+    SKIP_ENCRYPTION_CHECK,
 ];
 
 pub(crate) fn import(call: &CommandCall) -> Result<(), CliFailure> {
@@ -33,7 +40,8 @@ pub(crate) fn import(call: &CommandCall) -> Result<(), CliFailure> {
         eprintln!("Warning: the input contains no keys");
     }
     let client = call.client()?;
-    warn_about_objects(call, &client, input.kubernetes_objects(), input.encryption_keys())?;
+    check_revision(call, &client, &input)?;
+    check_objects(call, &client, input.kubernetes_objects(), input.encryption_keys())?;
     let is_dry_run = call.flags.bool("dry-run");
     let mut options = ImportOptions::default();
     options.is_dry_run = is_dry_run;
@@ -49,6 +57,30 @@ pub(crate) fn import(call: &CommandCall) -> Result<(), CliFailure> {
         [created, updated, unchanged, expired].map(Cell::Number);
     printer.row(&simple, [created, updated, unchanged, expired, Cell::Bool(is_dry_run)])?;
     printer.finish()
+}
+
+/// Fails if Kubernetes objects would move to a cluster with a lower revision. A watcher resumes at
+/// the last revision that it has seen, and would silently miss all changes up to that.
+fn check_revision(
+    call: &CommandCall,
+    client: &Client,
+    input: &CheckedInput,
+) -> Result<(), CliFailure> {
+    let export = input.newest_export().filter(|_| !call.flags.bool("allow-lower-revision"));
+    let Some((exported, key)) = export else { return Ok(()) };
+    let response =
+        call.request(client.waiting_at_rate_limit().get(Get::new(key.clone()).count_only()))?;
+    let current = response.header.unwrap_or_default().revision;
+    if current >= *exported {
+        return Ok(());
+    }
+    let message = format!(
+        "nothing was imported: the Kubernetes objects come from revision {exported}, but this \
+         cluster is at revision {current}, so their watchers would miss changes; move them with \
+         `etcdctl snapshot save` and `etcdutl snapshot restore`, which keep the revision, or pass \
+         --allow-lower-revision if no client of the old cluster will resume a watch here"
+    );
+    Err(CliFailure::new(ExitKind::Error, message))
 }
 
 fn open(file: &[u8]) -> Result<Box<dyn Read>, CliFailure> {

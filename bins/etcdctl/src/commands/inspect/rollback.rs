@@ -16,7 +16,7 @@ use tools::inspect::rollback::{RollbackError, RollbackPlan};
 
 use self::output::{RollbackCounts, RollbackPrinter};
 use self::planning::{cluster_client, rollback_failure, text_flag};
-use super::{if_inspect, int_flag, warn_about_objects, with_context};
+use super::{SKIP_ENCRYPTION_CHECK, check_objects, if_inspect, int_flag, with_context};
 use crate::call::CommandCall;
 use crate::command::CliCommand;
 use crate::commands::backup::S3_FLAGS;
@@ -43,7 +43,7 @@ pub(crate) const COMMAND: CliCommand<CommandCall> = CliCommand::new(
 .flags(&FLAGS)
 .persistent_flags(&S3_FLAGS);
 
-static FLAGS: [Flag; 19] = [
+static FLAGS: [Flag; 20] = [
     Flag::new("all", FlagType::Bool, "roll back the whole keyspace"),
     Flag::new("deleted-only", FlagType::Bool, "restore deleted keys, and change no existing key"),
     Flag::new("dry-run", FlagType::Bool, "list the whole plan, and change no key"),
@@ -65,9 +65,10 @@ static FLAGS: [Flag; 19] = [
         "accept a backup or snapshot of another cluster or history",
     ),
     Flag::new("plan-file", FlagType::String, "save the plan to this new file, also in a dry run"),
-    Flag::new("prefix", FlagType::Bool, "treat the arguments as prefixes, which is the default"),
+    Flag::new("prefix", FlagType::Bool, "treat arguments without a final / as prefixes too"),
     Flag::new("resume", FlagType::String, "apply the rest of the plan in this file"),
     Flag::new("rev", FlagType::Int, "revision to return to"),
+    SKIP_ENCRYPTION_CHECK,
     times::TIME,
     Flag::new("undo", FlagType::String, "undo the plan in this file"),
     Flag::new("undo-rev", FlagType::Int, "undo only the writes of this revision"),
@@ -141,7 +142,7 @@ fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
     print_summary(call, apply_result, &counts, file.as_deref())
 }
 
-/// Tells the user whether the plan is applied atomically, and warns about Kubernetes objects.
+/// Tells the user whether the plan is applied atomically, and checks its Kubernetes objects.
 fn explain_atomicity(
     call: &CommandCall,
     client: &Client,
@@ -165,7 +166,7 @@ fn explain_atomicity(
         Ok(())
     });
     result.map_err(rollback_failure)?;
-    warn_about_objects(call, client, object_count, &encryption_keys)
+    check_objects(call, client, object_count, &encryption_keys)
 }
 
 /// Prints the result, and the commands that undo or resume the rollback.
@@ -228,7 +229,7 @@ fn plan_file_command(call: &CommandCall, flag: &str, file: &Path) -> Result<Stri
 /// Returns the command line that undoes `revision` within the same prefixes.
 fn undo_revision_command(call: &CommandCall, revision: i64) -> Result<String, CliFailure> {
     let revision = format!("--undo-rev={revision}");
-    let flags = ["--all", "--exact", "--include-leased"]
+    let flags = ["--all", "--exact", "--include-leased", "--prefix"]
         .into_iter()
         .filter(|word| call.flags.bool(&word[2..]));
     let separator = call.arguments().iter().any(|word| word.starts_with(b"-")).then_some("--");
@@ -236,15 +237,17 @@ fn undo_revision_command(call: &CommandCall, revision: i64) -> Result<String, Cl
     command_line(call, &Vec::from_iter(words.chain(call.arguments().iter().map(Vec::as_slice))))
 }
 
-/// Returns an `etcdctl rollback` command line with `words`, and with the connection flags and size
-/// limits of this invocation.
+/// Returns an `etcdctl rollback` command line with `words`, and with the connection flags, size
+/// limits and encryption override of this invocation.
 fn command_line(call: &CommandCall, words: &[&[u8]]) -> Result<String, CliFailure> {
     let limits =
         ["max-request-bytes", "max-txn-ops"].into_iter().filter(|flag| call.flags.is_set(flag));
-    let limits: Vec<_> = limits.map(|name| format!("--{name}={}", call.flags.int(name))).collect();
-    let limits: Vec<_> = limits.iter().map(String::as_bytes).collect();
+    let skip = Some(SKIP_ENCRYPTION_CHECK.name).filter(|name| call.flags.bool(name));
+    let limits = limits.map(|name| format!("--{name}={}", call.flags.int(name)));
+    let flags: Vec<_> = limits.chain(skip.map(|name| format!("--{name}"))).collect();
+    let flags: Vec<_> = flags.iter().map(String::as_bytes).collect();
     Ok(tools::command_line(
         &call.settings()?.connection_flags(),
-        &[&[&b"rollback"[..]], &limits[..], words].concat(),
+        &[&[&b"rollback"[..]], &flags[..], words].concat(),
     ))
 }

@@ -1,4 +1,4 @@
-//! Warns about Kubernetes objects that the API server may be unable to decrypt after an import or a
+//! Finds Kubernetes objects that the API server may be unable to decrypt after an import or a
 //! rollback writes them.
 //!
 //! A single such object makes every list request for its resource type fail. The API server's
@@ -8,16 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use client::Client;
+use client::{Client, Reason};
 
 use super::cursor::RevisionView;
 use super::error::KeyReadError;
 use super::json::escape;
 use super::kubernetes::{ENCRYPTED_PREFIX, is_object};
 
-/// The maximum number of (resource type, encryption key) pairs to check. A cluster has a few dozen
-/// resource types, and each check needs a scan.
-const COMBINATIONS_MAX: usize = 256;
+/// The maximum number of (resource type, encryption key) pairs to check. Each check needs a scan.
+/// The largest clusters have a few thousand resource types.
+const COMBINATIONS_MAX: usize = 16_384;
 
 /// An encryption provider and key name, such as `aescbc:v1:key1`, or `None` for plaintext.
 type EncryptionKeyName = Option<Bytes>;
@@ -45,44 +45,48 @@ impl EncryptionKeys {
         }
     }
 
-    /// Returns a warning for each recorded encryption key that no stored object uses.
-    pub async fn warnings(&self, client: &Client) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// Describes each recorded encryption key that no stored object uses, or that cannot be
+    /// checked.
+    pub async fn problems(&self, client: &Client) -> Vec<String> {
+        let mut problems = Vec::new();
         for ((prefix, name), count) in &self.counts {
             let values = format!("values for {} ({count})", escape(prefix));
-            let consequence = "the API server cannot list this resource type";
-            warnings.extend(match (is_in_use(client, prefix, name).await, name) {
+            problems.extend(match (is_in_use(client, prefix, name).await, name) {
                 (Ok(true), _) => None,
                 (Ok(false), Some(name)) => Some(format!(
-                    "{values} \
-                     are encrypted with the key {}, which no current object under that prefix \
-                     uses; unless the API server's EncryptionConfiguration has that key, \
-                     {consequence}",
+                    "{values} are encrypted with the key {}, which no current object under that \
+                     prefix uses",
                     escape(name)
                 )),
                 (Ok(false), None) => Some(format!(
-                    "{values} \
-                     are not encrypted, but all current objects under that prefix are; unless the \
-                     API server's EncryptionConfiguration has the identity provider, {consequence}"
+                    "{values} are not encrypted, but all current objects under that prefix are"
                 )),
+                // A user needs permission only for the keys to write, and nothing suggests that
+                // this cluster has encryption.
+                (Err(KeyReadError::Range { source, .. }), None)
+                    if source.reason() == Reason::PermissionDenied =>
+                {
+                    None
+                }
                 (Err(error), _) => {
                     Some(format!("cannot check the encryption of {values}: {error}"))
                 }
             });
         }
         if self.unchecked > 0 {
-            warnings.push(format!(
+            problems.push(format!(
                 "the encryption of some values ({}) is not checked, because they have more than \
                  {COMBINATIONS_MAX} resource types and keys; use a longer prefix",
                 self.unchecked
             ));
         }
-        warnings
+        problems
     }
 }
 
 /// Returns whether any stored object uses the encryption key `name`. Encryption is configured per
 /// resource type, so other types are checked only if the type under `prefix` has no objects.
+/// If there are no objects at all, no API server can have retired the key.
 async fn is_in_use(
     client: &Client,
     prefix: &Bytes,
@@ -92,7 +96,7 @@ async fn is_in_use(
     if key_names.is_empty() && name.is_some() {
         key_names = scan_key_names(client, &first_segments(prefix, 1), name).await?;
     }
-    Ok(key_names.contains(name) || key_names.is_empty() && name.is_none())
+    Ok(key_names.contains(name) || key_names.is_empty())
 }
 
 /// Returns the encryption keys of the objects under `prefix`, stopping as soon as it finds

@@ -7,6 +7,7 @@ use client::Error;
 
 use super::cursor::{KeyCursor, RevisionView};
 use super::error::KeyReadError;
+use super::kubernetes::is_object;
 use super::lines::{ExportRecord, ExportedLease};
 
 /// The maximum number of cached lease TTLs. A full cache takes a few megabytes.
@@ -37,7 +38,8 @@ impl<'a> Export<'a> {
     pub async fn next(&mut self) -> Result<Option<ExportRecord>, KeyReadError> {
         let Some(record) = self.cursor.next().await? else { return Ok(None) };
         let lease = if record.lease == 0 { None } else { Some(self.lease(record.lease).await?) };
-        Ok(Some(ExportRecord { key: record.key, value: record.value, lease }))
+        let revision = is_object(&record.key, &record.value).then(|| self.view.revision());
+        Ok(Some(ExportRecord { key: record.key, value: record.value, lease, revision }))
     }
 
     async fn lease(&mut self, id: i64) -> Result<ExportedLease, KeyReadError> {

@@ -66,6 +66,7 @@ pub struct CheckedInput {
     is_empty: bool,
     kubernetes_object_count: u64,
     encryption_keys: EncryptionKeys,
+    newest_export: Option<(i64, Bytes)>,
 }
 
 impl CheckedInput {
@@ -81,6 +82,7 @@ impl CheckedInput {
         let (mut invalid, mut previous_key, mut is_sorted, mut last_copied_line) =
             (Vec::new(), Bytes::new(), true, 0);
         let (mut kubernetes_object_count, mut encryption_keys) = (0, EncryptionKeys::default());
+        let mut newest_export = None;
         while invalid.len() < INVALID_LINES_MAX
             && let Some(outcome) = lines.next()?
         {
@@ -88,6 +90,8 @@ impl CheckedInput {
                 Ok(record) => {
                     kubernetes_object_count += u64::from(is_object(&record.key, &record.value));
                     encryption_keys.add(&record.key, &record.value);
+                    let export = record.revision.map(|revision| (revision, record.key.clone()));
+                    newest_export = newest_export.max(export);
                     (is_sorted, previous_key) =
                         (is_sorted && previous_key < record.key, record.key);
                 }
@@ -109,6 +113,7 @@ impl CheckedInput {
             is_empty: last_copied_line == 0,
             kubernetes_object_count,
             encryption_keys,
+            newest_export,
         };
         if !is_sorted {
             checked.reject_duplicate_keys()?;
@@ -129,6 +134,11 @@ impl CheckedInput {
     /// Returns the encryption keys that the input's Kubernetes objects use.
     pub fn encryption_keys(&self) -> &EncryptionKeys {
         &self.encryption_keys
+    }
+
+    /// Returns the highest revision at which a Kubernetes object was exported, with its key.
+    pub fn newest_export(&self) -> Option<&(i64, Bytes)> {
+        self.newest_export.as_ref()
     }
 
     /// Fails if a key occurs twice, because a key with two values would be rewritten on every run.
@@ -263,7 +273,8 @@ impl Importer<'_> {
         let responses = self.client.txn(Txn::new().then(reads)).await?.responses;
         let (mut stats, mut leases) = (self.stats, BTreeSet::new());
         let (mut guards, mut puts) = (Vec::new(), Vec::new());
-        for ((_, ExportRecord { key, value, lease }), response) in batch.iter().zip(&responses) {
+        for ((_, ExportRecord { key, value, lease, .. }), response) in batch.iter().zip(&responses)
+        {
             let lease_id = lease.map_or(0, |lease| lease.id);
             let existing = match &response.response {
                 Some(Response::ResponseRange(range)) => range.kvs.first(),

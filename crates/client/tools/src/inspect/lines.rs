@@ -31,6 +31,8 @@ pub struct ExportRecord {
     pub(super) key: Bytes,
     pub(super) value: Bytes,
     pub(super) lease: Option<ExportedLease>,
+    /// For a Kubernetes object, the revision of the export, which its watchers may have seen.
+    pub(super) revision: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -60,6 +62,7 @@ struct JsonRecord {
     value_base64: Option<String>,
     lease: Option<String>,
     ttl: Option<Value>,
+    revision: Option<Value>,
     #[serde(rename = "object")]
     _object: Option<IgnoredAny>,
 }
@@ -81,6 +84,8 @@ enum RecordSyntaxError {
     InvalidLease,
     #[error("`ttl` must be an integer from 0 to {LEASE_TTL_MAX_S}")]
     InvalidTtl,
+    #[error("`revision` must be a positive integer")]
+    InvalidRevision,
     #[error("`lease` needs a `ttl`")]
     LeaseWithoutTtl,
     #[error("`ttl` needs a `lease`")]
@@ -104,6 +109,7 @@ impl ExportRecord {
             ("value", Cell::Bytes(&self.value)),
             ("lease", lease.as_deref().map_or(Cell::Absent, Cell::Text)),
             ("ttl", ttl.map_or(Cell::Absent, Cell::Number)),
+            ("revision", self.revision.map(i64::unsigned_abs).map_or(Cell::Absent, Cell::Number)),
         ]) + "\n"
     }
 
@@ -140,7 +146,13 @@ impl ExportRecord {
             (Some(_), None) => return Err(RecordSyntaxError::LeaseWithoutTtl),
             (None, Some(_)) => return Err(RecordSyntaxError::TtlWithoutLease),
         };
-        Ok(Self { key, value: decode_field("value", fields.value, fields.value_base64)?, lease })
+        let revision = match fields.revision.as_ref().map(parse_integer) {
+            None => None,
+            Some(revision @ Some(1..)) => revision,
+            Some(_) => return Err(RecordSyntaxError::InvalidRevision),
+        };
+        let value = decode_field("value", fields.value, fields.value_base64)?;
+        Ok(Self { key, value, lease, revision })
     }
 }
 
@@ -189,6 +201,9 @@ impl<R: BufRead> RecordReader<R> {
 /// Parses an integer leniently. The JSON gateway quotes numbers, and tools for tabular data write
 /// `60.0` in a column that has missing values.
 fn parse_integer(value: &Value) -> Option<i64> {
+    if let Some(exact) = value.as_i64() {
+        return Some(exact);
+    }
     let number = value.as_str().map_or(value.as_f64(), |quoted| quoted.parse().ok())?;
     (number.fract() == 0.0).then_some(number as i64)
 }

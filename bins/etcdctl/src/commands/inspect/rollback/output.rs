@@ -24,6 +24,8 @@ pub(super) struct RollbackPrinter {
     rows: RowPrinter<4>,
     listed_max: u64,
     send_bytes_max: u64,
+    /// Whether the user has named each key, so that skipping a leased one is a failure.
+    is_exact: bool,
     last_progress: Option<Instant>,
 }
 
@@ -37,7 +39,7 @@ pub(super) struct RollbackCounts {
     already_done: u64,
     /// Keys that were skipped or rejected, or that another client has changed.
     pub(super) not_rolled_back: u64,
-    /// Leased keys that are skipped because `--include-leased` is not set. Unlike
+    /// Leased keys under a prefix that are skipped because `--include-leased` is not set. Unlike
     /// `not_rolled_back`, they do not make the command fail.
     leased: u64,
     /// The revision of the last write.
@@ -55,6 +57,7 @@ impl RollbackPrinter {
             rows,
             listed_max,
             send_bytes_max: call.settings()?.send_bytes_max as u64,
+            is_exact: call.flags.bool("exact"),
             last_progress: None,
         })
     }
@@ -93,7 +96,7 @@ impl RollbackPrinter {
                 StepAction::SkipExpired => ("skip", Some("its lease has ended")),
                 _ => ("skip", Some("changed by another client")),
             };
-            if step.action() == StepAction::SkipLeased {
+            if step.action() == StepAction::SkipLeased && !self.is_exact {
                 counts.leased += 1;
             } else if !step.is_write() {
                 counts.planned += 1;

@@ -128,7 +128,26 @@ fn prefixes(call: &CommandCall) -> Result<Vec<Bytes>, CliFailure> {
                 "rollback expects prefixes that are not empty, or --all for the whole keyspace",
             ))
         }
-        (prefixes, false) => Ok(prefixes.iter().cloned().map(Bytes::from).collect()),
+        (prefixes, false) => {
+            reject_ambiguous_name(call)?;
+            Ok(prefixes.iter().cloned().map(Bytes::from).collect())
+        }
+    }
+}
+
+/// Fails for a name such as `/app`, unless a flag says what it means. As a prefix, it also selects
+/// `/apple/`, whose newer keys the rollback would delete.
+fn reject_ambiguous_name(call: &CommandCall) -> Result<(), CliFailure> {
+    match call.arguments().iter().find(|name| !name.ends_with(b"/")) {
+        Some(name) if !call.flags.bool("prefix") && !call.flags.bool("exact") => {
+            Err(CliFailure::bad_arguments(format!(
+                "{} does not end with a slash: write {} for the keys below it, pass --exact for \
+                 this key, or pass --prefix for all keys that start with it",
+                go::quote(name),
+                go::quote(&[&name[..], b"/"].concat())
+            )))
+        }
+        _ => Ok(()),
     }
 }
 
