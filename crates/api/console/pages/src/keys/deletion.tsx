@@ -125,7 +125,7 @@ export function DeletePrefix({ prefix, onDeleted, onClose }: DeletePrefixProps) 
 export function UndoDeletion({ prefix, deletion }: { prefix: Uint8Array; deletion: Deletion }) {
   // A deletion of no keys creates no revision, so there is nothing to undo.
   if (!deletion.deleted) return null;
-  const flags = [`--undo-rev=${deletion.header.revision}`, "--include-leased"];
+  const flags = [`--undo-rev=${deletion.header.revision}`, "--include-leased", "--prefix"];
   return (
     <>
       <Notice>
