@@ -296,7 +296,7 @@ static CLUSTER: [Command; 15] = [
     .examples(&["etcdctl move-leader 8e9e05c52164694d"]),
     Command::group(
         "snapshot",
-        "Saves a snapshot. To restore one, use `etcdutl snapshot restore`.",
+        "Saves a snapshot. `etcdutl snapshot` verifies and restores it.",
         &[("Commands:", &SNAPSHOT)],
     ),
     Command::group(
@@ -356,10 +356,12 @@ static SNAPSHOT: [Command; 1] = [Command::new(
     "<filename>",
     "Saves the database of one endpoint to a file.\n\n\
      The file is created or replaced only when its SHA-256 is verified. There is no timeout\n\
-     unless --command-timeout is set.",
+     unless --command-timeout is set.\n\n\
+     It fails if the member is partitioned from a quorum that is still running.",
     snapshot::save,
 )
-.examples(&["etcdctl snapshot save backup.db"])];
+.examples(&["etcdctl snapshot save backup.db"])
+.flags(&snapshot::FLAGS)];
 
 static ALARM: [Command; 2] = [
     Command::new("disarm", "", "Disarms every active alarm.", maintenance::alarm_disarm)
@@ -459,8 +461,8 @@ static CONCURRENCY: [Command; 2] = [
          Without [command], it prints the key of the lock, and releases the lock when it receives\n\
          SIGINT or SIGTERM.\n\n\
          The variables ETCD_LOCK_KEY and ETCD_LOCK_REV describe the lock to the command. The exit\n\
-         code is that of the command. Write `--` before a command whose arguments begin with a\n\
-         dash.",
+         code is that of the command. If the lock is lost, the command gets SIGTERM, and the exit\n\
+         code is 1. Write `--` before a command whose arguments begin with a dash.",
         concurrency::lock,
     )
     .examples(&["etcdctl lock report -- ./report.sh --daily"])

@@ -16,12 +16,14 @@ pub(crate) static ADD_FLAGS: [Flag; 2] = [
     Flag::new("peer-urls", FlagType::String, "peer URLs of the new member, separated by commas"),
 ];
 
-pub(crate) static LIST_FLAGS: [Flag; 1] = [Flag::new(
+pub(crate) static LIST_FLAGS: [Flag; 1] = [CONSISTENCY];
+
+pub(super) const CONSISTENCY: Flag = Flag::new(
     "consistency",
     FlagType::String,
     "l (linearizable) or s (serializable, may be stale)",
 )
-.default("l")];
+.default("l");
 
 pub(crate) static UPDATE_FLAGS: [Flag; 1] =
     [Flag::new("peer-urls", FlagType::String, "new peer URLs of the member, separated by commas")];
@@ -40,16 +42,21 @@ pub(crate) fn add(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
-    let consistency = match call.flags.string("consistency") {
-        "l" => Consistency::Linearizable,
-        "s" => Consistency::Serializable,
-        other => {
-            let message = format!("unknown consistency flag {}", quote(other.as_bytes()));
-            return Err(CliFailure::bad_feature(message));
-        }
-    };
+    let consistency = consistency(call)?;
     let response = call.request(call.client()?.members(consistency))?;
     call.show(Printable::Members(&response))
+}
+
+/// Parses the [`CONSISTENCY`] flag.
+pub(super) fn consistency(call: &CommandCall) -> Result<Consistency, CliFailure> {
+    match call.flags.string(CONSISTENCY.name) {
+        "l" => Ok(Consistency::Linearizable),
+        "s" => Ok(Consistency::Serializable),
+        other => {
+            let message = format!("unknown consistency flag {}", quote(other.as_bytes()));
+            Err(CliFailure::bad_feature(message))
+        }
+    }
 }
 
 pub(crate) fn promote(call: &CommandCall) -> Result<(), CliFailure> {
