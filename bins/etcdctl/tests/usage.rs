@@ -21,7 +21,7 @@ fn failed_get(endpoints: &str, code: i32) -> String {
 
 #[test]
 fn help_is_printed() {
-    for arguments in [&[][..], &["help"], &["--help"], &["-h"], &["lease", "bogus"], &["member"]] {
+    for arguments in [&[][..], &["help"], &["--help"], &["-h"], &["member"]] {
         assert!(stdout_of(arguments).contains("Usage:\n  etcdctl "), "{arguments:?}");
     }
     for arguments in [&["get", "-h"][..], &["help", "get"], &["get", "k", "--help"]] {
@@ -32,6 +32,22 @@ fn help_is_printed() {
     let text = stdout_of(&["options"]);
     assert!(text.contains("  -w, --write-out string             "), "{text}");
     assert_eq!(stdout_of(&["version"]), "etcdctl version: 3.7.5\nAPI version: 3.7\n");
+}
+
+#[test]
+fn an_unknown_subcommand_fails() {
+    for (arguments, hint) in [
+        (["snapshot", "restore", "backup.db"], "`etcdutl snapshot`"),
+        (["snapshot", "status", "backup.db"], "`etcdutl snapshot`"),
+        (["user", "remove", "ann"], "delete"),
+    ] {
+        let output = output(Command::new(ETCDCTL).args(arguments), "", WAIT_MAX);
+        let [group, name, _] = arguments;
+        let expected = format!("Error: unknown command \"{name}\" for \"etcdctl {group}\"\n");
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(text.starts_with(&expected) && text.contains(hint), "{text}");
+        assert_eq!(output.status.code(), Some(1));
+    }
 }
 
 #[test]

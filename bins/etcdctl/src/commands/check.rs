@@ -22,18 +22,19 @@ pub(crate) fn perf(call: &CommandCall) -> Result<(), CliFailure> {
     let size = load_size(call)?;
     let load_test = prepare(call, "'")?;
     let results = Runtime::new()?.block_on(run_load(&load_test, size.perf()))?;
-    call.block_on(until_signal(async {
-        match load_test.delete().await {
-            Ok(revision) => compact(call, &load_test, revision).await?,
+    let is_clean = call.block_on(until_signal(async {
+        let deleted = load_test.delete().await;
+        match &deleted {
+            Ok(revision) => compact(call, &load_test, *revision).await?,
             Err(error) => {
                 print(&format!("FAIL: Cleanup failed during key deletion: ERROR({error})"))?
             }
         }
-        defragment(call, &load_test).await
+        defragment(call, &load_test).await.map(|()| deleted.is_ok())
     }))??;
     let evaluation = results.evaluate(size.rate());
     let report = evaluation.to_string();
-    if evaluation.has_passed() { print(&report) } else { Err(report_failure(&report)) }
+    if evaluation.has_passed() && is_clean { print(&report) } else { Err(report_failure(&report)) }
 }
 
 pub(crate) fn datascale(call: &CommandCall) -> Result<(), CliFailure> {

@@ -188,7 +188,7 @@ pub fn run<C: From<ParsedArgs>>(
     }
     let (path, rest) = find_command(root, arguments);
     let command = path.last().expect("a path has at least the root command");
-    // As in `cobra`, only the root rejects an unknown subcommand. Other groups print their help.
+    // As in `cobra`, the root rejects an unknown subcommand before it parses the flags.
     if path.len() == 1
         && let Some(position) = first_positional(&path, &rest)
     {
@@ -205,7 +205,17 @@ pub fn run<C: From<ParsedArgs>>(
         Err(error) => return Err(CliFailure::bad_flags(error, help::usage(&path))),
     };
     match command.action {
-        CommandAction::Group(_) => write_stdout(help::help(&path).as_bytes()),
+        CommandAction::Group(_) => match flags.arguments.first() {
+            None => write_stdout(help::help(&path).as_bytes()),
+            // `cobra` prints the help and exits with 0, so that a script takes a misspelled or
+            // removed command, such as `etcdctl snapshot restore`, for a success.
+            Some(name) => {
+                let group = Vec::from_iter(path.iter().map(|command| command.name)).join(" ");
+                let message = format!("unknown command {} for \"{group}\"", go::quote(name));
+                let failure = CliFailure::new(ExitKind::Error, message);
+                Err(CliFailure { usage: Some(help::help(&path)), ..failure })
+            }
+        },
         CommandAction::Help => run_help_command(root, &flags.arguments),
         CommandAction::Run(run) => run(&C::from(flags)),
     }
