@@ -72,6 +72,15 @@ impl Machines {
 fn the_advice_for_an_init_cluster_does_not_conflict_with_its_autopilot() {
     let mut machines = Machines::start(4, &["--certificate-life=1h"]);
     let ctl = machines.etcdctl("root.pem", "root.pem");
+    let unscheduled = Report::wait_for(&ctl, &[], &["backup-unscheduled"]);
+    let target = machines.temp_dir.path().join("backups").display().to_string();
+    ctl.run(&["backup", "save", &target]);
+    Report::wait_for(&ctl, &["--backup", &target], &["!backup-unscheduled", "!backup-missing"]);
+    super::run_in_shell(&unscheduled.command(
+        "backup-unscheduled",
+        "config set",
+        &[("TARGET", &target)],
+    ));
     let report = eventually(WAIT_MAX, "all checks without a finding", || {
         let report = Report::run(&ctl, &[IGNORE])?;
         let is_clean = report.findings().is_empty() && report.0["unchecked"][0].is_null();

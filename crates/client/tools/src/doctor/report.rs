@@ -177,6 +177,8 @@ checks! {
     ForceFlagSet "force-flag-set",
     /// A member has dropped audit log records.
     AuditDropped "audit-dropped",
+    /// A cluster with an autopilot has no scheduled backups.
+    BackupUnscheduled "backup-unscheduled",
 }
 
 impl DoctorReport {

@@ -8,7 +8,7 @@
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;
 
-use super::format::{format_seconds, pluralize, shell_quote};
+use super::format::{format_seconds, pluralize, reconfigure_command, shell_quote};
 use crate::doctor::access::unix_ms;
 use crate::doctor::cluster_sample::ClusterSample;
 use crate::doctor::evidence::Evidence;
@@ -27,6 +27,9 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
         check_schedule(schedule, report);
         report.findings.extend(check_backups_readable(latest, schedule));
         report.findings.extend(check_backup_chain(latest));
+    } else if latest.has_autopilot() && options.backups.is_none() {
+        // Other clusters usually come from etcd, with a backup job that the members cannot see.
+        report.findings.push(unscheduled_finding(latest));
     }
     if let Some(backups) = &options.backups {
         check_target(evidence, backups, &options.thresholds, report);
@@ -104,6 +107,14 @@ fn etcdctl_command(arguments: &[String]) -> String {
         _ => shell_quote(&escape(argument.as_bytes())),
     });
     format!("etcdctl {}", Vec::from_iter(quoted).join(" "))
+}
+
+fn unscheduled_finding(latest: &ClusterSample) -> Finding {
+    let advice = "schedule backups to a bucket, or to a directory that all members mount; if your \
+        own job saves them, pass its target to doctor as --backup";
+    Finding::new(Check::BackupUnscheduled, Severity::Warning, "no backups are scheduled")
+        .with_evidence(["no member that answers has a backup target".to_owned()])
+        .with_advice(advice, reconfigure_command(latest, "--backup-target=TARGET"))
 }
 
 fn check_schedule(schedule: BackupSchedule, report: &mut DoctorReport) {
