@@ -13,6 +13,7 @@ use tools::migrate::{
 };
 
 use crate::call::{CommandCall, request_failure};
+use crate::commands::snapshot::with_explicit_timeout;
 use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::features::MIGRATE;
 use crate::flags::{Flag, FlagType};
@@ -72,6 +73,10 @@ static REOPEN_FLAGS: [Flag; 1] = [Flag::new(
 )
 .default("3.7")];
 
+/// The one requirement that no request can check, so `migrate check` always states it.
+const DATABASE_COPIES: &str = "replace any job that copies member/snap/db with `etcdctl snapshot \
+    save`: etcdd keeps no data in that file, so the copy succeeds, but is no backup";
+
 fn check(call: &CommandCall) -> Result<(), CliFailure> {
     let is_set = call.flags.is_set("data-dir");
     let space = is_set.then(|| disk_space(call.flags.string("data-dir"))).transpose()?;
@@ -83,6 +88,7 @@ fn check(call: &CommandCall) -> Result<(), CliFailure> {
     if findings.iter().all(|finding| finding.severity != MigrationSeverity::Problem) {
         findings.extend(try_load_snapshot(call)?.map(MigrationFinding::problem));
     }
+    findings.push(MigrationFinding::warning(DATABASE_COPIES.to_owned()));
     let problems =
         findings.iter().filter(|finding| finding.severity == MigrationSeverity::Problem).count();
     if format == OutputFormat::Json {
@@ -118,7 +124,7 @@ fn try_load_snapshot(call: &CommandCall) -> Result<Option<String>, CliFailure> {
             client.snapshot().await?.download(file.buffered(), |_| {}).await?;
             Ok::<(), CliFailure>(())
         };
-        call.block_on(until_signal(download))??;
+        call.block_on(until_signal(with_explicit_timeout(call.settings()?, download)))??;
         Ok::<(), CliFailure>(file.replace(path)?)
     })?;
     Ok(loaded.err().map(|error| format!("a snapshot of the cluster cannot be loaded: {error}")))

@@ -63,6 +63,12 @@ impl MigrationFinding {
     pub fn problem(text: String) -> Self {
         problem(text)
     }
+
+    /// Creates a finding that needs care, but does not block the migration.
+    #[must_use]
+    pub fn warning(text: String) -> Self {
+        warning(text)
+    }
 }
 
 /// Whether a finding blocks the migration.
