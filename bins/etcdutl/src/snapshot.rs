@@ -108,16 +108,8 @@ pub(crate) fn save(args: &ParsedArgs) -> Result<(), CliFailure> {
                 error => save_failure(error),
             },
         );
-    let SavedSnapshot { revision, index, outdated_log } = saved?;
+    let SavedSnapshot { revision, index } = saved?;
     log("saved", &[("revision", &revision.to_string()), ("index", &index.to_string())]);
-    if let Some(directory) = outdated_log {
-        eprintln!(
-            "Warning: the snapshot may lack the last writes, because the raft log in {} does not \
-             contain all entries that the member has applied. If the member's log is in another \
-             directory, save again with --wal-dir set to that.",
-            directory.display()
-        );
-    }
     write_stdout(format!("Snapshot saved at {}\n", save.file.display()).as_bytes())
 }
 

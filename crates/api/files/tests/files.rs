@@ -156,14 +156,17 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     assert_rejected("does not contain entry");
     suite::read_only(files::directory_with_log(&root, &log).expect("the log fits")).await;
 
-    // A snapshot can be saved with either WAL, but the stale one is reported.
-    let save_with = |wal_dir| {
-        let file = setup.dir.path().join("saved.db");
-        let save_snapshot = datadir::etcd::SnapshotSave { data_dir: root.clone(), wal_dir, file };
-        save_snapshot.run(&Parts::compiled_in(), &mut |_| {}).expect("there is room")
-    };
-    assert_eq!(save_with(None).outdated_log, Some(root.join("member/wal")));
-    assert_eq!(save_with(Some(log)).outdated_log, None);
+    // With the stale WAL, a snapshot can be salvaged, but not saved.
+    let (parts, file) = (Parts::compiled_in(), setup.dir.path().join("saved.db"));
+    let stale =
+        datadir::etcd::SnapshotSave { data_dir: root.clone(), wal_dir: None, file: file.clone() };
+    let error = stale.run(&parts, &mut |_| {}).expect_err("the log is stale").to_string();
+    assert!(error.contains("--wal-dir") && error.contains("snapshot salvage"), "{error}");
+    assert!(!file.exists());
+    let salvaged = stale.salvage(&parts, &mut |_| {}).expect("the engine is intact");
+    assert!(salvaged.log_damage.is_some());
+    let current = datadir::etcd::SnapshotSave { wal_dir: Some(log), ..stale };
+    assert_eq!(current.run(&parts, &mut |_| {}).expect("the log fits").revision, salvaged.revision);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -176,7 +176,7 @@ fn replay_complete_log(
         return Err(Error::DataDir(format!(
             "the raft log in {} does not contain entry {}, the last one that the engine has \
              applied: if the member's log is in another directory, set --wal-dir to that; for a \
-             copy of a running member, read the file that etcdutl snapshot save writes from it",
+             copy of a running member, read the file that etcdutl snapshot salvage writes from it",
             source.log().display(),
             machine.published().applied.index
         )));

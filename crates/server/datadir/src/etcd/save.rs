@@ -13,7 +13,7 @@ use units::Index;
 use super::import::{EtcdImport, lock_etcd_files};
 use super::{DB, database, default_wal_dir, is_used_by_etcd};
 use crate::convert::{ReplayedState, StoppedMember, check_durable};
-use crate::directory::{io_error, sync_dir};
+use crate::directory::{io_error, salvage_hint, sync_dir};
 use crate::progress::ProgressFn;
 use crate::source::LockedSource;
 use crate::target::{TargetDir, parent_dir, remove_tree};
@@ -42,9 +42,6 @@ pub struct SavedSnapshot {
     pub revision: i64,
     /// The index of the last applied log entry.
     pub index: u64,
-    /// The Raft log directory, if that log lacks entries that the member has applied. The snapshot
-    /// may then miss the latest writes, so the caller should print a warning.
-    pub outdated_log: Option<PathBuf>,
 }
 
 impl SnapshotSave {
@@ -57,7 +54,7 @@ impl SnapshotSave {
     /// # Errors
     ///
     /// Returns [`Error::InUse`] if a server is using the directory. Also fails if the directory is
-    /// empty or damaged, or on an I/O error.
+    /// empty or damaged, if its log lacks entries that the member has applied, or on an I/O error.
     pub fn run(
         &self,
         parts: &Parts,
@@ -84,12 +81,17 @@ impl SnapshotSave {
         self.with_scratch(&member.root, &source, |target| {
             let ReplayedState { mut machine, is_log_stale, .. } =
                 member.replay_log(&source, LEARNERS_MAX, target, on_progress)?;
+            if is_log_stale {
+                return Err(Error::DataDir(format!(
+                    "the raft log in {} lacks entries that the member has applied, so the last \
+                     writes may be missing: if its log is in another directory, set --wal-dir to \
+                     that; {}",
+                    source.log().display(),
+                    salvage_hint(root, self.wal_dir.as_deref())
+                )));
+            }
             machine::finish_compaction(&mut machine)?;
-            let outdated_log = is_log_stale.then(|| source.log().to_owned());
-            Ok(SavedSnapshot {
-                outdated_log,
-                ..self.write(machine.published(), None, target, on_progress)?
-            })
+            self.write(machine.published(), None, target, on_progress)
         })
     }
 
@@ -139,7 +141,6 @@ impl SnapshotSave {
         Ok(SavedSnapshot {
             revision: published.snapshot.revision().0,
             index: published.applied.index.0,
-            outdated_log: None,
         })
     }
 }

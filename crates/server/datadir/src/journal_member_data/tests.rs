@@ -79,7 +79,7 @@ impl Fixture {
         let file = self.temp_dir.path().join("snapshot");
         let save = SnapshotSave { data_dir: self.root.clone(), wal_dir: None, file: file.clone() };
         let report = save.run(&Parts::compiled_in(), &mut |_| {}).unwrap();
-        assert_eq!((report.revision, report.outdated_log), (2, None));
+        assert_eq!(report.revision, 2);
         let scratch = self.temp_dir.path().join("scratch");
         fs::create_dir(&scratch).unwrap();
         JournalRestore { snapshot: file, scratch, skips_hash_check: false, bump: None }
