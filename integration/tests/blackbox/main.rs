@@ -46,6 +46,7 @@ mod memory;
 mod migration;
 mod networks;
 mod one_way;
+mod own_etcdctl;
 mod paths;
 mod patroni;
 mod pipes;
