@@ -69,7 +69,7 @@ pub(crate) fn check_log(input: &[u8]) -> bool {
         file.and_then(|file| file.write_at(bytes, 0)).expect("the disk has no faults");
     }
     let salvaged = Wal::salvage(Arc::new(disk.clone()), directory, Index(0));
-    let salvaged = salvaged.expect("the disk has no faults");
+    let salvaged = salvaged.expect("the disk has no faults").entries;
     assert!(salvaged.is_sorted_by(|one, next| one.index.next() == next.index), "{salvaged:?}");
     let open = || Wal::open(Arc::new(disk.clone()), directory, SEGMENT_BYTES);
     let contents = |opened: Opened| (entries_of(&opened), opened.hard_state, opened.marker);

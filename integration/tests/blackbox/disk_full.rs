@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Client, Cluster, Consistency, JoinMode, Load, RequestError, Server, WAIT_MAX, eventually,
-    succeed,
+    Client, Cluster, Consistency, JoinMode, Load, Release, RequestError, Server, WAIT_MAX,
+    eventually, succeed,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
@@ -204,12 +204,12 @@ fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
 #[test]
 fn a_follower_below_its_margin_takes_a_small_snapshot() {
     harness::require_root();
-    // The default engine receives files, and any other one receives records.
-    for engine in ["lsm", "redb"] {
+    // The current release sends files, and the older one sends records.
+    for sender in [Server::under_test(), &Server::of_release(Release::V0_1_4)] {
         let disk = Disk::new();
         let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
         cluster.members[2].data_dir = disk.data_dir();
-        cluster.members[2].add_flag(format!("--backend={engine}"));
+        cluster.members[..2].iter_mut().for_each(|member| member.replace_binary(sender));
         cluster.start_all();
         leave_behind(&mut cluster, 2, 0);
         disk.fill_up_to(28 << 20);
@@ -219,6 +219,34 @@ fn a_follower_below_its_margin_takes_a_small_snapshot() {
         cluster.terminate(1);
         put(&cluster.members[0], "with two members");
     }
+}
+
+/// A new leader sends the entries of earlier terms even to a follower whose disk is full.
+#[test]
+fn a_follower_without_a_free_byte_keeps_voting_after_missing_more_than_a_log_segment() {
+    harness::require_root();
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
+    cluster.members[2].data_dir = disk.data_dir();
+    cluster.start_all();
+    cluster.make_leader(0);
+    disk.fill();
+    cluster.members[2].wait_for_log(&["removed the reserve file"]);
+    disk.fill();
+    cluster.members[2].wait_for_log(&["disk is full"]);
+    put_megabytes(&cluster.members[0], 0..12);
+    for _ in 0..3 {
+        // The next leader needs the vote of the full member, and has until the put to send it
+        // entries.
+        let leader = cluster.leader();
+        cluster.members[leader].kill();
+        cluster.leader();
+        cluster.members[leader].start();
+        put(&cluster.members[leader], "key");
+        disk.fill();
+    }
+    disk.free_space();
+    cluster.wait_for_same_hashes();
 }
 
 /// Writes until the member rejects writes for lack of space.

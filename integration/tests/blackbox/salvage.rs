@@ -130,18 +130,23 @@ fn a_damaged_engine_still_shows_that_a_stale_log_lacks_writes() {
 fn the_log_of_another_cluster_is_not_applied() {
     let [own, other] = [1, 5].map(|keys| {
         let mut cluster = Cluster::start(1);
-        (0..keys).for_each(|_| put(&cluster.members[0], "key"));
+        (0..keys).for_each(|number| put(&cluster.members[0], &format!("key-{number}")));
         cluster.terminate(0);
         cluster
     });
-    copy(&wal_directory(&other.members[0]), &wal_directory(&own.members[0]));
-    for action in ["salvage", "save"] {
+    let check_refused = |action: &str| {
         let mut command = Command::new(Server::under_test().sibling("etcdutl"));
         command.args(["snapshot", action, "mixed.db", "--data-dir"]).arg(&own.members[0].data_dir);
         let output = command.current_dir(own.path()).output().expect("it starts");
         assert!(String::from_utf8_lossy(&output.stderr).contains("another cluster"), "{output:?}");
         assert!(!own.path().join("mixed.db").exists());
-    }
+    };
+    let log = wal_directory(&own.members[0]);
+    copy(&wal_directory(&other.members[0]), &log);
+    check_refused("save");
+    check_refused("salvage");
+    flip_bit(&log, "key-3");
+    check_refused("salvage");
 }
 
 /// Returns a single-member cluster that was killed while its engine had the key `recent` only in

@@ -299,3 +299,17 @@ fn the_leader_logs_a_snapshot_as_etcd_does() {
     (0..30).for_each(|_| put(&cluster.members[0], "key"));
     cluster.members[0].wait_for_log(&["saved snapshot", "snapshot-index"]);
 }
+
+#[test]
+fn the_log_stays_short_across_frequent_restarts() {
+    let mut cluster = Cluster::start_with(1, &["--snapshot-count=5"]);
+    let member = &mut cluster.members[0];
+    let first_segment = wal_directory(member).join("0000000000000000-0000000000000000.wal");
+    // A single member retains 2 MiB. No run writes that much, but together they fill a segment.
+    for _ in 0..12 {
+        fill(member, 1);
+        member.terminate();
+        member.start();
+    }
+    harness::until("a trim", || !first_segment.exists());
+}

@@ -96,6 +96,20 @@ pub trait Backend: Send + Sync {
         Ok(())
     }
 
+    /// Reads the next small part of the engine's files, and verifies each file as a whole once it
+    /// has been read. Unlike a scan, this bypasses caches, and detects a file that was replaced by
+    /// another valid one. Returns the number of bytes read, or 0 after the last file. The next call
+    /// then starts over.
+    ///
+    /// The default reads nothing, which suits engines without checksums of whole files.
+    ///
+    /// # Errors
+    ///
+    /// Returns a fault if a file is corrupt or cannot be read.
+    fn scrub_files(&self) -> Result<u64, Fault> {
+        Ok(0)
+    }
+
     /// Hints that many records were deleted or overwritten, for example by an MVCC compaction.
     /// Returns immediately. The engine reclaims the space in the background, even if no further
     /// write follows.

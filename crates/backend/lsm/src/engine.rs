@@ -29,6 +29,7 @@ use crate::merging::{MergeContext, MergeSpace, StopFlag};
 use crate::pace::IoThrottle;
 use crate::plan::GarbageLimit;
 use crate::runs::FileStats;
+use crate::scrub::FileScrub;
 use crate::tree::{LsmTree, MergeOutcome};
 
 /// The marker file and directory names that identify this engine on disk.
@@ -114,6 +115,7 @@ struct LsmShared {
     merge_context: MergeContext,
     /// Serializes concurrent `defragment` calls.
     defragment_lock: Mutex<()>,
+    scrub: Mutex<FileScrub>,
 }
 
 /// The state through which the writer and the workers coordinate.
@@ -181,6 +183,7 @@ impl LsmBackend {
             work_done: Condvar::new(),
             merge_context,
             defragment_lock: Mutex::default(),
+            scrub: Mutex::default(),
         });
         // Flush any data that was recovered from the redo file, where `sync_incrementally` stores
         // changes. Older releases ignore that file. If the member then rejects its Raft log as
@@ -301,6 +304,11 @@ impl Backend for LsmBackend {
     fn defragment(&self) -> Result<(), Fault> {
         self.shared.check_not_failed()?;
         self.shared.defragment()
+    }
+
+    fn scrub_files(&self) -> Result<u64, Fault> {
+        let state = self.shared.tree().state();
+        self.shared.scrub.lock().step(&state.runs)
     }
 
     fn merge_soon(&self) {

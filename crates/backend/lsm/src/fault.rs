@@ -49,9 +49,10 @@ pub(crate) fn from_tree_error(
     files: &[SstFile],
     error: &Error,
 ) -> Fault {
-    // A truncated file is corruption, although `lsm-tree` reports it as an I/O error.
+    // A truncated or missing file is corruption, although `lsm-tree` reports it as an I/O error.
     if let Error::Io(error) = error
         && error.kind() != io::ErrorKind::UnexpectedEof
+        && (error.kind() != io::ErrorKind::NotFound || files.iter().all(|file| file.path.exists()))
     {
         return io(operation, directory, error);
     }

@@ -109,7 +109,7 @@ impl ImageReader for OutgoingImage {
             let length = usize::try_from(unread.limit()).unwrap_or(usize::MAX).min(CHUNK_BYTES);
             let mut chunk = vec![DATA_TAG; 1 + length];
             let read = unread.read_exact(&mut chunk[1..]);
-            read.map_err(|error| fault::io("reading", &file.path, &error))?;
+            read.map_err(|error| home::Fault::reading(&file.path, &error))?;
             checksum.update(&chunk[1..]);
             if unread.limit() == 0 {
                 if checksum.digest128() != file.checksum().into_u128() {
@@ -120,6 +120,6 @@ impl ImageReader for OutgoingImage {
             return Ok(Some(chunk.into()));
         }
         let Some(file) = self.files.next() else { return Ok(self.next_memtable_chunk()) };
-        self.start_file(&file).map(Some).map_err(|error| fault::io("reading", &file.path, &error))
+        Ok(Some(self.start_file(&file).map_err(|error| home::Fault::reading(&file.path, &error))?))
     }
 }

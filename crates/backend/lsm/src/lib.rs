@@ -113,6 +113,7 @@ mod plan;
 mod redo;
 mod runs;
 mod scan;
+mod scrub;
 mod sst_writer;
 mod tree;
 mod value;

@@ -65,7 +65,8 @@ impl LogDiskBudget {
     }
 }
 
-fn disk_bytes(data: &[u8]) -> u64 {
+/// Returns the approximate disk space of one copy of an entry with this data.
+pub(crate) fn disk_bytes(data: &[u8]) -> u64 {
     data.len() as u64 + OVERHEAD_BYTES
 }
 

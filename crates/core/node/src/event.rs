@@ -87,6 +87,12 @@ pub enum Event {
     /// Sets whether commands may enter the log. The caller closes the intake when the disk is
     /// nearly full. It is initially open.
     Intake(Intake),
+    /// How many bytes of entries the log can still store, in free or preallocated space. It limits
+    /// the commands from earlier terms that are accepted while the intake is closed.
+    LogRoom {
+        /// The bytes that fit.
+        bytes: u64,
+    },
     /// The peer's process has probably exited. Report this after the peer's last frame. If the peer
     /// is the leader, an election may start early. A false report is harmless.
     PeerDown {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus::{Body, Message};
 use units::{Entry, EntryKind, Term};
 
-use crate::disk_budget::LogDiskBudget;
+use crate::disk_budget::{LogDiskBudget, disk_bytes};
 
 /// How many bytes of commands from earlier terms a member still accepts while its intake is closed.
 /// Other members accepted those commands before their own disks filled up. The intake closes while
@@ -40,12 +40,21 @@ pub(crate) struct LogAdmission {
     /// How many more bytes of commands from earlier terms may be accepted while the intake is
     /// closed.
     old_term_bytes_left: usize,
+    /// What is left of the last [`Event::LogRoom`](crate::Event::LogRoom). An entry that does not
+    /// fit would block the log, and with it this member's votes.
+    pub(crate) log_room_bytes: u64,
 }
 
 impl LogAdmission {
     pub(crate) fn open() -> Self {
         let (intake, budget) = (Intake::Open, LogDiskBudget::unlimited());
-        Self { intake, budget, has_dropped_entries: false, old_term_bytes_left: OLD_TERM_BYTES_MAX }
+        Self {
+            intake,
+            budget,
+            has_dropped_entries: false,
+            old_term_bytes_left: OLD_TERM_BYTES_MAX,
+            log_room_bytes: u64::MAX,
+        }
     }
 
     pub(crate) fn intake(&self) -> Intake {
@@ -140,9 +149,10 @@ impl LogAdmission {
             return true;
         }
         let bytes_left = self.old_term_bytes_left.checked_sub(entry.data.len());
-        match bytes_left.filter(|_| Some(entry.term) < term) {
-            Some(bytes_left) => {
-                self.old_term_bytes_left = bytes_left;
+        let room_left = self.log_room_bytes.checked_sub(disk_bytes(&entry.data));
+        match bytes_left.zip(room_left).filter(|_| Some(entry.term) < term) {
+            Some(left) => {
+                (self.old_term_bytes_left, self.log_room_bytes) = left;
                 true
             }
             None => false,

@@ -201,11 +201,10 @@ impl Node {
         Self { trusted_peers: Some(TrustedPeers::default()), ..self }
     }
 
-    /// Sets how much disk space the log occupies at startup.
-    #[must_use]
-    pub fn with_log_bytes(mut self, bytes: u64) -> Self {
-        self.trim.set_initial_size(bytes);
-        self
+    /// Passes a new node the entries between its [`StartPositions`], so that it can trim them. The
+    /// calls must cover all of these entries, in order.
+    pub fn record_retained(&mut self, entries: &[Entry]) {
+        self.trim.record_retained(entries);
     }
 
     /// Handles an event.
@@ -226,6 +225,7 @@ impl Node {
             Event::FreeSpace { bytes, spare_bytes } => self.set_free_space(bytes, spare_bytes),
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
+            Event::LogRoom { bytes } => self.admission.log_room_bytes = bytes,
             Event::PeerDown { peer } => self.handle_peer_down(peer),
             Event::Persisted { ticket } => self.consensus.persisted(self.now, ticket),
             Event::Propose { ticket, command, priority, required_term: term } => {

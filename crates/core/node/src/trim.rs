@@ -14,11 +14,11 @@ use alloc::sync::Arc;
 use core::iter;
 
 use consensus::{Marker, PeerStatus};
-use units::{ConfState, Index, Position};
+use units::{ConfState, Entry, EntryKind, Index, Position};
 
-/// The maximum number of trim points. Beyond it, every second one is dropped. Points pile up only
-/// when the engine is far behind, and trims need not be precise then.
-const POINTS_MAX: usize = 256;
+/// Two trim points are at least the size of the log divided by this number apart. A trim is then
+/// late by less than a percent, and even millions of entries need only a few thousand points.
+const POINT_SPACING_DIVISOR: u64 = 256;
 
 /// The maximum size of the retained log on a member without peers. A new peer needs the whole log
 /// or a snapshot anyway. The retained entries matter only if the data directory is copied while the
@@ -28,10 +28,6 @@ const SINGLE_MEMBER_BYTES_MAX: u64 = 2 << 20;
 /// The log may retain this many bytes even if disk space is low. Otherwise a peer that lags only
 /// briefly would need a snapshot, for which it may have no space.
 const LOW_SPACE_BYTES_MAX: u64 = 64 << 20;
-
-/// The log's size at startup is ignored unless it exceeds this value, which is more than the
-/// default policy retains.
-const INITIAL_BYTES_MIN: u64 = 2 * LOW_SPACE_BYTES_MAX;
 
 /// The maximum number of entries retained for a lagging peer. The log's in-memory index takes 48
 /// MiB for this many.
@@ -74,8 +70,6 @@ pub(crate) struct LogTrimmer {
     /// The limit from the last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), which caps the
     /// log that is retained for lagging peers, and the value of `applied.bytes` when it arrived.
     catch_up_limit: Option<(u64, u64)>,
-    /// See [`set_initial_size`](Self::set_initial_size).
-    initial_bytes: u64,
     /// The start of the log when this member was last elected.
     trimmed_at_election: Index,
 }
@@ -107,17 +101,25 @@ impl LogTrimmer {
             in_progress: None,
             free_bytes: u64::MAX,
             catch_up_limit: None,
-            initial_bytes: 0,
             trimmed_at_election: log.index,
         }
     }
 
-    /// Records the size of the log at startup. A small size is ignored, because it may consist of
-    /// preallocated, unused files. A large size means that the log was retained for a lagging peer.
-    pub(crate) fn set_initial_size(&mut self, bytes: u64) {
-        if bytes > INITIAL_BYTES_MIN {
-            (self.initial_bytes, self.applied.bytes) = (bytes, bytes);
-            self.points = VecDeque::from([self.applied.clone()]);
+    /// Records entries that were applied before startup, and that are still in the log. The calls
+    /// must cover all of them, in order.
+    pub(crate) fn record_retained(&mut self, entries: &[Entry]) {
+        let conf_state = Arc::clone(&self.applied.conf_state);
+        for entry in entries {
+            if entry.index == self.trimmed.position.index.next() {
+                self.applied = self.trimmed.clone();
+                self.points.clear();
+            }
+            // Only the latest configuration is known, so no trim may end before a change.
+            if entry.kind != EntryKind::Normal {
+                self.points.clear();
+            }
+            let position = Position { term: entry.term, index: entry.index };
+            self.record_applied(position, entry.data.len() as u64, &conf_state);
         }
     }
 
@@ -139,16 +141,12 @@ impl LogTrimmer {
         self.applied.position = position;
         self.applied.bytes += bytes;
         // With four points per step, a trim is late by at most a quarter of a step.
-        let last = self.points.back().unwrap_or(&self.trimmed);
-        if self.applied.is_beyond(last, self.policy.step_entries / 4, self.policy.step_bytes / 4) {
+        let spacing = |step: u64, log: u64| (step / 4).max(log / POINT_SPACING_DIVISOR);
+        let entries =
+            spacing(self.policy.step_entries, position.index.0 - self.trimmed.position.index.0);
+        let bytes = spacing(self.policy.step_bytes, self.applied.bytes - self.trimmed.bytes);
+        if self.applied.is_beyond(self.points.back().unwrap_or(&self.trimmed), entries, bytes) {
             self.points.push_back(self.applied.clone());
-        }
-        if self.points.len() > POINTS_MAX {
-            let mut count = 0_usize;
-            self.points.retain(|_| {
-                count += 1;
-                count.is_multiple_of(2)
-            });
         }
     }
 
@@ -233,12 +231,8 @@ impl LogTrimmer {
         }
         let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
         let point = self.points.iter().rev().find(|point| {
-            // There are no trim points within the log from before startup. So that log is trimmed
-            // as a whole when its disk space is needed.
-            let must_reclaim = point.bytes == self.initial_bytes && point.bytes > self.free_bytes;
             point.position.index <= limit
-                && (must_reclaim
-                    || self.applied.is_beyond(point, policy.kept_entries_max, kept_bytes))
+                && self.applied.is_beyond(point, policy.kept_entries_max, kept_bytes)
         })?;
         let is_large_enough =
             point.is_beyond(&self.trimmed, policy.step_entries, policy.step_bytes);
@@ -350,15 +344,40 @@ mod tests {
         assert_eq!(trim.lowest_needed_by(&[peer(0)]), Some(Index(36)));
     }
 
-    #[test]
-    fn a_large_log_from_before_startup_is_trimmed_without_further_writes() {
+    /// Restarts with the log of [`trimmer_with_entries`], in which the entry at `change` is a
+    /// configuration change. Returns the end of the first trim.
+    fn trimmed_after_restart(change: u64) -> Option<Index> {
         let before = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
         let mut trim = LogTrimmer::new(before.policy, before.applied.marker(), Position::default());
-        trim.set_initial_size(1 << 30);
+        let data = bytes::Bytes::from(vec![0; 1 << 20]);
+        for index in 1..=100 {
+            let kind = if index == change { EntryKind::ConfChange } else { EntryKind::Normal };
+            let (term, index, data) = (Term(1), Index(index), data.clone());
+            trim.record_retained(&[Entry { kind, term, index, data }]);
+        }
         trim.durable(Index(100));
-        assert!(!trim.is_due());
-        trim.free_bytes = 1 << 29;
-        assert_eq!(trim.start_trim(None), Some(before.applied.marker()));
+        trim.start_trim(None).map(|marker| marker.position.index)
+    }
+
+    #[test]
+    fn the_log_from_before_a_restart_is_trimmed_where_its_configuration_is_known() {
+        assert_eq!(
+            [1, 36, 37].map(trimmed_after_restart),
+            [Some(Index(36)), Some(Index(36)), None]
+        );
+    }
+
+    #[test]
+    fn a_log_that_retains_thousands_of_steps_is_trimmed() {
+        let mut trim = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
+        (trim.policy.step_entries, trim.policy.kept_bytes_max) = (5, u64::MAX);
+        let members = Arc::clone(&trim.applied.conf_state);
+        for index in (101..=10_000).map(Index) {
+            trim.record_applied(Position { term: Term(1), index }, 1, &members);
+        }
+        trim.durable(Index(10_000));
+        let end = trim.start_trim(None).expect("the log exceeds the policy").position.index;
+        assert!((4_950..=5_000).contains(&end.0), "{end}");
     }
 
     #[test]

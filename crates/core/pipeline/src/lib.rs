@@ -58,4 +58,6 @@ pub use log::{LogWork, LogWriter};
 pub use order::{OrderWork, Orderer};
 pub use queue::{NextAction, Owner, OwnerQueue, RejectedWork, WorkQueue};
 pub use run::{report_journal, report_written, run_applier, run_log_writer, run_orderer, submit};
-pub use start::{bootstrap, find_history_conflict, reconcile, reset_log_to_copy};
+pub use start::{
+    bootstrap, find_history_conflict, load_retained_entries, reconcile, reset_log_to_copy,
+};

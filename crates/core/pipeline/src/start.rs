@@ -9,9 +9,12 @@ use alloc::format;
 use alloc::string::String;
 
 use consensus::{Start, StartMismatch};
-use node::Marker;
-use raftlog::{Fault, Opened, TermRun};
+use node::{Marker, Node};
+use raftlog::{Fault, Opened, ReadError, TermRun};
 use units::{Entry, HardState, Index, Position, Term};
+
+/// The bytes of entries that are read at a time. This many stay in the CPU cache.
+const READ_BYTES_MAX: usize = 256 << 10;
 
 /// Writes the initial entries of a new cluster to the log, and commits them. They have term 1, and
 /// are the same on every bootstrap member. The log must be empty, or hold a prefix of them.
@@ -61,6 +64,25 @@ pub fn reconcile(
     opened.last = engine.position;
     opened.marker = engine.clone();
     Ok(Start::of(opened, engine))
+}
+
+/// Passes a new node the entries up to `applied` that the [reconciled](reconcile) log retains.
+/// Without them, a member that restarts often would never trim its log.
+///
+/// # Errors
+///
+/// Fails if the log cannot be read.
+pub fn load_retained_entries(node: &mut Node, log: &Opened, applied: Index) -> Result<(), Fault> {
+    let (reader, mut next) = (log.log.reader(), log.marker.position.index.next());
+    while next <= applied {
+        let entries = reader.read(next, applied, READ_BYTES_MAX).map_err(|error| match error {
+            ReadError::Fault(fault) => fault,
+            error => unreachable!("a reconciled log must contain entry {next}: {error}"),
+        })?;
+        node.record_retained(&entries);
+        next = Index(next.0 + entries.len() as u64);
+    }
+    Ok(())
 }
 
 /// Checks whether a peer's copy of the state can contain this log's committed entries. If it

@@ -72,11 +72,13 @@ impl<M: BasicMachine> Replica<M> {
         let (clock, ids) = (Clock::start(), RequestIdGenerator::random(id));
         let consensus = consensus(clock.now(), config.consensus_config(id, entropy()), start);
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
+        let applied_index = applied.position.index;
         let mut node = Node::new(
             node::Config { id, first_read: ReadTicket(ids.next_id()), trim: config.trim },
             node::StartPositions { applied, log: log.marker.position },
             Box::new(consensus),
         );
+        pipeline::load_retained_entries(&mut node, &log, applied_index)?;
         if let Some(position) = machine.floor() {
             node.handle(clock.now(), Event::ReplicationFloor { position });
         }

@@ -72,6 +72,31 @@ pub trait RaftLog: Send {
     fn last_write(&mut self) -> Option<WriteCost> {
         None
     }
+
+    /// Makes a write that finds the disk full wait for space, instead of failing. A member calls
+    /// this once, at startup.
+    ///
+    /// The default implementation is for logs that cannot retry a write.
+    fn set_space_waiter(&mut self, _waiter: SpaceWaiter) {}
+
+    /// Returns how many bytes of entries fit into space that the log has already allocated, or
+    /// `None` if the log cannot tell. Space that is set aside for votes does not count.
+    fn preallocated_bytes(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// Blocks briefly after a write has found the disk full. Returns whether to retry the write.
+pub type SpaceWaiter = Box<dyn Fn() -> bool + Send>;
+
+/// The readable part of a damaged log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SalvagedLog {
+    /// The member and the cluster that the log belongs to. If they are unreadable, there are no
+    /// entries either.
+    pub identity: Option<Identity>,
+    /// The consecutive valid entries.
+    pub entries: Vec<Entry>,
 }
 
 /// The size and the duration of one write to the disk.

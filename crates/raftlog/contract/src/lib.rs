@@ -48,5 +48,7 @@ pub mod memory;
 #[cfg(feature = "suite")]
 pub mod suite;
 
-pub use contract::{Identity, LogReader, Marker, Opened, RaftLog, TermRun, WriteCost};
+pub use contract::{
+    Identity, LogReader, Marker, Opened, RaftLog, SalvagedLog, SpaceWaiter, TermRun, WriteCost,
+};
 pub use fault::{Fault, ReadError};

@@ -10,6 +10,12 @@ use raftlog::Fault;
 use crate::files::{File, Files};
 use crate::segment::{Segment, SegmentName};
 
+/// A borrowed [`SpaceWaiter`](raftlog::SpaceWaiter).
+pub(crate) type Wait<'a> = &'a dyn Fn() -> bool;
+
+/// Fails at once if the disk is full.
+pub(crate) const NO_WAIT: Wait<'static> = &|| false;
+
 /// The WAL directory. Its methods convert every I/O error into a fault that includes the path.
 #[derive(Clone)]
 pub(crate) struct WalDirectory {
@@ -66,14 +72,16 @@ impl WalDirectory {
         Ok(Segment::new(name, path, file))
     }
 
-    pub(crate) fn create(&self, name: &str) -> Result<Box<dyn File>, Fault> {
+    pub(crate) fn create(&self, name: &str, wait: Wait<'_>) -> Result<Box<dyn File>, Fault> {
         let path = self.path.join(name);
-        self.files.create(&path).map_err(|error| io_fault("creating", &path, &error))
+        retry_while_full(wait, || self.files.create(&path))
+            .map_err(|error| io_fault("creating", &path, &error))
     }
 
-    pub(crate) fn rename(&self, from: &str, to: impl Display) -> Result<(), Fault> {
+    pub(crate) fn rename(&self, from: &str, to: impl Display, wait: Wait<'_>) -> Result<(), Fault> {
         let (from, to) = (self.path.join(from), self.path.join(to.to_string()));
-        self.files.rename(&from, &to).map_err(|error| io_fault("renaming", &from, &error))
+        retry_while_full(wait, || self.files.rename(&from, &to))
+            .map_err(|error| io_fault("renaming", &from, &error))
     }
 
     pub(crate) fn remove(&self, name: &str) -> Result<(), Fault> {
@@ -111,6 +119,20 @@ impl WalDirectory {
 /// Returns whether the error reports a full disk or an exhausted disk quota.
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Repeats an idempotent operation while the disk is full, until `wait` gives up. A sync must not
+/// be repeated, because the kernel may have dropped the data that it failed to write.
+pub(crate) fn retry_while_full<T>(
+    wait: Wait<'_>,
+    operation: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
+    loop {
+        match operation() {
+            Err(error) if is_out_of_space(&error) && wait() => {}
+            result => return result,
+        }
+    }
 }
 
 /// Converts an I/O error into a fault that includes the operation and the path.

@@ -38,7 +38,7 @@
 //! - The sequence numbers of the segments in use have no gap. `install` leaves a gap on purpose:
 //!   segments before it do not belong to the log, whether or not they have been removed.
 //! - The last segment keeps preallocated space for votes, so that a full disk cannot stop an
-//!   election.
+//!   election. Any other write can [wait for space](raftlog::RaftLog::set_space_waiter).
 //! - A torn record (one that a crash left half written) is discarded, and
 //!   [`Opened::repaired`](raftlog::Opened) reports it. Any other corruption is returned as a
 //!   [`Fault`](raftlog::Fault).

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use home::EngineProgress;
 use raftlog::{Fault, Opened};
 
-use crate::directory::WalDirectory;
+use crate::directory::{NO_WAIT, WalDirectory};
 use crate::leftovers;
 use crate::segment::SegmentName;
 use crate::validation::ValidatedLog;
@@ -87,7 +87,7 @@ fn rename_newer_segments(
     newer: &[SegmentName],
 ) -> Result<Option<String>, Fault> {
     for name in newer {
-        directory.rename(&name.to_string(), format_args!("{name}.leftover"))?;
+        directory.rename(&name.to_string(), format_args!("{name}.leftover"), NO_WAIT)?;
     }
     let names = Vec::from_iter(newer.iter().map(SegmentName::to_string)).join(", ");
     let explanation =

@@ -1,6 +1,6 @@
 //! Salvages the readable entries of a WAL that is too damaged to open.
 
-use raftlog::Fault;
+use raftlog::{Fault, SalvagedLog};
 use units::{Entry, Index};
 
 use crate::directory::WalDirectory;
@@ -9,17 +9,17 @@ use crate::record::{self, ParseStop, RecordType, WalFrame};
 /// Returns the consecutive entries from index `first` up to the first corrupt record. If the log
 /// starts after `first`, so does the result. Segments that end before `first` are not read, so
 /// corruption in them does not matter.
-pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Vec<Entry>, Fault> {
+pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<SalvagedLog, Fault> {
     let names = directory.segment_names()?;
     let start = names.iter().rposition(|name| name.first <= first).unwrap_or(0);
-    let (mut entries, mut checksum) = (Vec::new(), None);
+    let (mut log, mut checksum) = (SalvagedLog::default(), None);
     for name in &names[start..] {
         let (image, mut offset) = (directory.open(*name)?.read_all()?, 0);
         loop {
             let frame = match WalFrame::parse(&image, offset) {
                 Ok(frame) => frame,
                 Err(ParseStop::End) => break,
-                Err(ParseStop::Truncated | ParseStop::Invalid(_)) => return Ok(entries),
+                Err(ParseStop::Truncated | ParseStop::Invalid(_)) => return Ok(log),
             };
             let is_chained = match (frame.kind, checksum) {
                 (RecordType::Checksum, _) => {
@@ -27,15 +27,24 @@ pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Vec
                 }
                 (_, previous) => previous.is_some_and(|previous| frame.is_chained_to(previous)),
             };
-            if !is_chained
-                || frame.kind == RecordType::Entry && !push_entry(&mut entries, &frame, first)
-            {
-                return Ok(entries);
+            if !is_chained || !push_record(&mut log, &frame, first) {
+                return Ok(log);
             }
             (checksum, offset) = (Some(frame.checksum), frame.end);
         }
     }
-    Ok(entries)
+    Ok(log)
+}
+
+/// Adds a record to `log`. Returns `false` if it is invalid, or belongs to an unknown or another
+/// member.
+fn push_record(log: &mut SalvagedLog, frame: &WalFrame, first: Index) -> bool {
+    match frame.kind {
+        RecordType::Metadata => record::identity(&frame.data)
+            .is_some_and(|identity| *log.identity.get_or_insert(identity) == identity),
+        RecordType::Entry => log.identity.is_some() && push_entry(&mut log.entries, frame, first),
+        RecordType::Checksum | RecordType::Marker | RecordType::State => true,
+    }
 }
 
 /// Adds a record's entry. Returns `false` if it is invalid or cannot follow the entries so far.

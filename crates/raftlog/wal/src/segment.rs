@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftlog::Fault;
 use units::Index;
 
-use crate::directory::{io_fault, is_out_of_space};
+use crate::directory::{Wait, io_fault, is_out_of_space, retry_while_full};
 use crate::files::File;
 
 /// The number of bytes read at a time when a whole segment is read.
@@ -114,9 +114,8 @@ impl Segment {
         Ok(bytes.into())
     }
 
-    pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<(), Fault> {
-        self.file
-            .write_at(bytes, offset)
+    pub(crate) fn write(&self, bytes: &[u8], offset: u64, wait: Wait<'_>) -> Result<(), Fault> {
+        retry_while_full(wait, || self.file.write_at(bytes, offset))
             .map_err(|error| io_fault("writing to", &self.path, &error))
     }
 

@@ -7,7 +7,7 @@ use raftlog::{Fault, Marker};
 use units::{Index, Position, Term, injected_bug};
 
 use crate::contents::LogContents;
-use crate::directory::WalDirectory;
+use crate::directory::{NO_WAIT, WalDirectory};
 use crate::rebuild::rebuild_log;
 use crate::record::ParseStop;
 use crate::replay::{self, WalReplay};
@@ -110,7 +110,11 @@ impl LastSegmentTail {
     /// disk, and a later fsync persists that data only if it is written again.
     pub(crate) fn make_durable(&self, segment: &Segment) -> Result<(), Fault> {
         if !injected_bug!(UnsettledStart) {
-            segment.write(&self.image[self.synced_end..self.end], self.synced_end as u64)?;
+            segment.write(
+                &self.image[self.synced_end..self.end],
+                self.synced_end as u64,
+                NO_WAIT,
+            )?;
         }
         segment.sync()
     }
@@ -127,7 +131,7 @@ impl LastSegmentTail {
         let written_bytes =
             self.image.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
         let copy_name = format!("{}.broken", segment.name);
-        let copy = directory.create(&copy_name)?;
+        let copy = directory.create(&copy_name, NO_WAIT)?;
         let copy = Segment::new(segment.name, directory.path().join(&copy_name), copy);
         let is_copied = copy.try_write_and_sync(&self.image[..written_bytes])?;
         if !is_copied {

@@ -6,16 +6,19 @@
 use std::mem;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::Instant;
 
 use home::EngineProgress;
-use raftlog::{Fault, Identity, LogReader, Marker, Opened, RaftLog, WriteCost};
+use raftlog::{
+    Fault, Identity, LogReader, Marker, Opened, RaftLog, SalvagedLog, SpaceWaiter, WriteCost,
+};
 use units::{Entry, HardState, Index, Position, injected_bug};
 
 use crate::contents::{EntryLocation, LogContents, SharedContents};
-use crate::directory::WalDirectory;
+use crate::directory::{NO_WAIT, Wait, WalDirectory};
 use crate::files::Files;
 use crate::open;
 use crate::reader::WalReader;
@@ -89,11 +92,25 @@ pub struct Wal {
     /// The file locations of the entries in the group being written. The vector is kept to reuse
     /// its memory.
     locations: Vec<EntryLocation>,
-    /// Receives the next segment from the background task that preallocates it, if one was started.
-    next_segment_receiver: Option<Receiver<Segment>>,
+    next_segment: Option<NextSegment>,
+    space_waiter: SpaceWaiter,
     /// The size and duration of the last write, until [`RaftLog::last_write`] returns them.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
+}
+
+/// The next segment, which a background task preallocates.
+struct NextSegment {
+    receiver: Receiver<Segment>,
+    /// Set once the task has succeeded.
+    is_allocated: Arc<AtomicBool>,
+}
+
+impl NextSegment {
+    /// Waits for the task. Returns `None` if it has failed.
+    fn wait(self) -> Option<Segment> {
+        self.receiver.recv().ok()
+    }
 }
 
 impl Wal {
@@ -144,16 +161,16 @@ impl Wal {
         let mut segment = Segment::new(
             name,
             target.path().join(TEMP_SEGMENT_NAME),
-            target.create(TEMP_SEGMENT_NAME)?,
+            target.create(TEMP_SEGMENT_NAME, NO_WAIT)?,
         );
         segment.lock()?;
         segment.allocate(segment_bytes)?;
         let mut encoder = RecordEncoder::new(0);
         encoder.header(identity);
         encoder.marker(&Marker::default());
-        segment.write(encoder.bytes(), 0)?;
+        segment.write(encoder.bytes(), 0, NO_WAIT)?;
         segment.sync()?;
-        target.rename(TEMP_SEGMENT_NAME, name)?;
+        target.rename(TEMP_SEGMENT_NAME, name, NO_WAIT)?;
         target.sync()?;
         if let Some(sibling) = &sibling {
             sibling.rename_to(&directory)?;
@@ -206,7 +223,7 @@ impl Wal {
         files: Arc<dyn Files>,
         directory: &Path,
         first: Index,
-    ) -> Result<Vec<Entry>, Fault> {
+    ) -> Result<SalvagedLog, Fault> {
         crate::salvage::valid_prefix(&WalDirectory::new(files, directory), first)
     }
 
@@ -234,7 +251,8 @@ impl Wal {
             group: Vec::new(),
             group_bytes: 0,
             locations: Vec::new(),
-            next_segment_receiver: None,
+            next_segment: None,
+            space_waiter: Box::new(|| false),
             last_write: None,
             fault: None,
             contents: SharedContents::new(contents),
@@ -291,7 +309,7 @@ impl Wal {
         drop(contents);
         self.group.clear();
         self.group_bytes = 0;
-        if self.end >= self.full_length() / 2 && self.next_segment_receiver.is_none() {
+        if self.end >= self.full_length() / 2 && self.next_segment.is_none() {
             self.preallocate_in_background();
         }
         Ok(())
@@ -307,8 +325,7 @@ impl Wal {
         }
         let is_nearly_full =
             self.end + self.group_bytes as u64 + full_length / RESERVE_DIVISOR >= full_length;
-        let allocated =
-            self.next_segment_receiver.take_if(|_| is_nearly_full).and_then(|it| it.recv().ok());
+        let allocated = self.next_segment.take_if(|_| is_nearly_full).and_then(NextSegment::wait);
         Ok(allocated.map(|segment| segment.with_name(name, self.directory.path())))
     }
 
@@ -353,10 +370,11 @@ impl Wal {
         let length = self.encoder.bytes().len();
         let end = begin + length as u64;
         let started = Instant::now();
-        segment.write(self.encoder.bytes(), begin)?;
+        let wait: Wait<'_> = &*self.space_waiter;
+        segment.write(self.encoder.bytes(), begin, wait)?;
         let is_small_and_new = end > filled_end && length < SMALL_GROUP_BYTES;
         let filled_end =
-            if is_small_and_new { zero_fill(&segment, end)? } else { filled_end.max(end) };
+            if is_small_and_new { zero_fill(&segment, end, wait)? } else { filled_end.max(end) };
         let writing = started.elapsed();
         if !injected_bug!(SkippedSync) {
             segment.sync()?;
@@ -365,7 +383,7 @@ impl Wal {
         let writing = Some(writing);
         self.last_write = Some(WriteCost { bytes: length as u64, writing, syncing });
         if let Some(name) = next_name {
-            self.directory.rename(TEMP_SEGMENT_NAME, name)?;
+            self.directory.rename(TEMP_SEGMENT_NAME, name, wait)?;
             self.directory
                 .files()
                 .create_placeholder(&self.directory.path().join(TEMP_SEGMENT_NAME));
@@ -387,30 +405,35 @@ impl Wal {
     /// allocation.
     fn preallocate_in_background(&mut self) {
         debug_assert!(
-            self.next_segment_receiver.is_none(),
+            self.next_segment.is_none(),
             "the next segment is already being preallocated"
         );
         let (sender, receiver) = sync_channel(1);
+        let is_allocated = Arc::new(AtomicBool::new(false));
+        let next_segment = NextSegment { receiver, is_allocated: Arc::clone(&is_allocated) };
         let (directory, bytes) = (self.directory.clone(), self.segment_bytes);
         self.directory.files().run_in_background(Box::new(move || {
             // If this fails, or if the disk lacks space for a whole segment, the writer retries
             // when it needs the segment, and reports any error then. If the writer was dropped, the
             // segment is not needed.
-            match create_temp_segment(&directory, bytes) {
-                Ok(segment) if segment.allocated_bytes == bytes => drop(sender.send(segment)),
+            match create_temp_segment(&directory, bytes, NO_WAIT) {
+                Ok(segment) if segment.allocated_bytes == bytes => {
+                    is_allocated.store(true, Ordering::Relaxed);
+                    drop(sender.send(segment));
+                }
                 _ => drop(directory.remove(TEMP_SEGMENT_NAME)),
             }
         }));
-        self.next_segment_receiver = Some(receiver);
+        self.next_segment = Some(next_segment);
     }
 
     /// Waits for the segment that is being preallocated, and returns it. Creates the segment on
     /// this thread if preallocation was not started or has failed.
     fn take_preallocated_segment(&mut self, name: SegmentName) -> Result<Segment, Fault> {
-        let received = self.next_segment_receiver.take().and_then(|receiver| receiver.recv().ok());
+        let received = self.next_segment.take().and_then(NextSegment::wait);
         let segment = match received {
             Some(segment) => segment,
-            None => create_temp_segment(&self.directory, self.segment_bytes)?,
+            None => create_temp_segment(&self.directory, self.segment_bytes, &*self.space_waiter)?,
         };
         Ok(segment.with_name(name, self.directory.path()))
     }
@@ -442,11 +465,11 @@ impl Wal {
 }
 
 /// Writes zeros starting at `at`, within the preallocated range. Returns the offset after them.
-fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
+fn zero_fill(segment: &Segment, mut at: u64, wait: Wait<'_>) -> Result<u64, Fault> {
     let end = segment.allocated_bytes.min(at + ZERO_FILL_BYTES);
     while at < end {
         let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(segment.allocated_bytes);
-        segment.write(&ZEROS[..usize::try_from(next - at).expect("fits in ZEROS")], at)?;
+        segment.write(&ZEROS[..usize::try_from(next - at).expect("fits in ZEROS")], at, wait)?;
         at = next;
     }
     Ok(at)
@@ -454,8 +477,12 @@ fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
 
 /// Creates and preallocates an empty segment under a temporary name. If the file is never renamed,
 /// the next `open` removes it.
-fn create_temp_segment(directory: &WalDirectory, bytes: u64) -> Result<Segment, Fault> {
-    let file = directory.create(TEMP_SEGMENT_NAME)?;
+fn create_temp_segment(
+    directory: &WalDirectory,
+    bytes: u64,
+    wait: Wait<'_>,
+) -> Result<Segment, Fault> {
+    let file = directory.create(TEMP_SEGMENT_NAME, wait)?;
     let mut segment =
         Segment::new(SegmentName::FIRST, directory.path().join(TEMP_SEGMENT_NAME), file);
     segment.lock()?;
@@ -550,6 +577,22 @@ impl RaftLog for Wal {
     fn last_write(&mut self) -> Option<WriteCost> {
         self.last_write.take()
     }
+
+    fn set_space_waiter(&mut self, waiter: SpaceWaiter) {
+        self.space_waiter = waiter;
+    }
+
+    fn preallocated_bytes(&self) -> Option<u64> {
+        let has_next = self
+            .next_segment
+            .as_ref()
+            .is_some_and(|next| next.is_allocated.load(Ordering::Relaxed));
+        let current = self.segment.allocated_bytes.saturating_sub(self.end);
+        // A group is never split, so the space of the two segments does not add up.
+        let largest = if has_next { current.max(self.segment_bytes) } else { current };
+        let unavailable = self.full_length() / RESERVE_DIVISOR + self.group_bytes as u64;
+        Some(largest.saturating_sub(unavailable))
+    }
 }
 
 impl Drop for Wal {
@@ -561,7 +604,7 @@ impl Drop for Wal {
             return;
         }
         let _unacknowledged = self.run_unless_failed(|wal| wal.flush(None));
-        if self.next_segment_receiver.take().is_some_and(|receiver| receiver.recv().is_ok()) {
+        if self.next_segment.take().and_then(NextSegment::wait).is_some() {
             // If this fails, the next `open` removes the file.
             let _best_effort = self.directory.remove(TEMP_SEGMENT_NAME);
         }

@@ -136,9 +136,6 @@ pub struct MemberResources {
     /// [`Config::trim`]. The leader also retains no more than the size of the store.
     #[doc(hidden)]
     pub catch_up_bytes_max: u64,
-    /// The size of the log on disk at startup; 0 if it is unknown.
-    #[doc(hidden)]
-    pub log_bytes: u64,
 }
 
 impl Default for MemberResources {
@@ -150,7 +147,6 @@ impl Default for MemberResources {
             high_water_mark: None,
             removal_claims: None,
             catch_up_bytes_max: 0,
-            log_bytes: 0,
         }
     }
 }

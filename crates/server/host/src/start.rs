@@ -191,7 +191,8 @@ fn launch(
     // reused across restarts or members, so the first one is generated like a request ID.
     let first_read = ReadTicket(ids.next_id());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
-    let node = Node::new(node, start, consensus_machine);
+    let mut node = Node::new(node, start, consensus_machine);
+    pipeline::load_retained_entries(&mut node, &opened, published.applied.index)?;
     let node = configure_node(node, clock, &resources, identity.node, &published);
     let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
     let stores = SharedStores::new(backend, opened.log.reader(), Arc::clone(&pace));
@@ -243,7 +244,6 @@ fn configure_node(
     id: NodeId,
     published: &Published,
 ) -> Node {
-    let node = node.with_log_bytes(resources.log_bytes);
     let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
     if let Some(timeline) = published.enforced_timeline(id) {
         node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));

@@ -25,7 +25,7 @@ use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
 pub(crate) use self::effects::{EffectExecutor, JournalSubsystem, OwnProposal};
 pub(crate) use self::snapshot_sender::SnapshotSender;
 use crate::disks::scrub;
-use crate::disks::space::{self, SpaceMonitor};
+use crate::disks::space::{self, FreeSpace, SpaceMonitor};
 use crate::error::StopReason;
 use crate::queues::WorkQueues;
 use crate::shutdown::{Shutdown, catch_panic};
@@ -39,13 +39,16 @@ pub(crate) struct MemberThreads {
     engine_sync: JoinHandle<()>,
     space: JoinHandle<()>,
     journal: Option<Arc<JournalSubsystem>>,
+    free_space: Arc<FreeSpace>,
 }
 
 impl MemberThreads {
     pub(crate) fn start(effects: &Arc<EffectExecutor>, space: SpaceMonitor) -> Self {
-        effects.shutdown.spawn(scrub::run(Arc::clone(&effects.hashes), Arc::clone(&effects.reads)));
+        let (hashes, reads) = (Arc::clone(&effects.hashes), Arc::clone(&effects.reads));
+        effects.shutdown.spawn(scrub::run(hashes, reads, Arc::clone(&effects.stores)));
         Self {
             journal: effects.journal.clone(),
+            free_space: space.free_space(),
             log_writer: spawn(effects, "keep", |effects| {
                 effects
                     .queues
@@ -82,6 +85,7 @@ impl MemberThreads {
     /// Lets the threads finish their work, and joins them. The order matters, because each thread
     /// passes work to the next one.
     pub(crate) fn join(self, queues: &WorkQueues, shutdown: &Shutdown) {
+        self.free_space.stop_waiting();
         queues.upkeep.close();
         drop(self.upkeep.join());
         queues.orderer.close();

@@ -470,7 +470,6 @@ impl MemberContext {
         } else {
             let is_synced =
                 self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
-            resources.log_bytes = self.data.log_bytes();
             resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
             let (scratch, revision_raise) = (Some(self.repair_scratch()), self.revision_raise());
             let config = host::Config { force_new_cluster, revision_raise, scratch, ..base };

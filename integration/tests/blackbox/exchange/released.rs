@@ -145,6 +145,9 @@ fn a_cluster_with_users_opens_with_all_its_data() {
     assert_eq!(reader.run(&["get", "a/key1"]), "a/key1\nsecond\n");
     assert!(reader.try_run(&["put", "a/key1", "x"]).expect_err("it reads").contains("denied"));
     assert!(by(AS_ROOT).run(&["lease", "list"]).starts_with("found 1 leases"));
+    // The scrub accepts the checksums that the old release has stored for its files.
+    by(AS_ROOT).run(&["compaction", "9"]);
+    cluster.members[0].wait_for_log(&["finished scrubbing the store"]);
 }
 
 fn host_with_separate_directory() -> Host {

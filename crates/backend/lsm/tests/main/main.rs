@@ -9,6 +9,7 @@ use backend_lsm::{LsmBackend, Options};
 mod directories;
 mod images;
 mod redo;
+mod scrub;
 mod suite;
 
 /// Memtables of about a hundred records.

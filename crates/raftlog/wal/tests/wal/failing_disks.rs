@@ -1,5 +1,8 @@
 //! Tests the WAL on disks that report errors, lose or corrupt data, or are full.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use raftlog::{Fault, ReadError};
 use raftlog_wal::files::DiskCallKind;
 use units::Index;
@@ -110,6 +113,41 @@ fn a_full_disk_is_a_fault_and_loses_nothing() {
     drop(log);
     env.disk.set_capacity(u64::MAX);
     assert!(env.open().expect("opens with free space").last.index.0 >= synced);
+}
+
+#[test]
+fn a_write_waits_for_space_wherever_the_disk_fills_up() {
+    let env = WalTestEnv::new(1, 2048);
+    let mut log = env.create().expect("creates").log;
+    let (disk, capacity) = (env.disk.clone(), Arc::new(AtomicU64::new(2048)));
+    disk.set_capacity(2048);
+    let raised = Arc::clone(&capacity);
+    log.set_space_waiter(Box::new(move || {
+        disk.set_capacity(raised.fetch_add(70, Ordering::Relaxed) + 70);
+        true
+    }));
+    append_entries(&mut *log, 60, 200);
+    assert!(capacity.load(Ordering::Relaxed) > 60 * 200, "the writes have not waited");
+    env.disk.crash();
+    drop(log);
+    let entries = Vec::from_iter((1..=60).map(|index| entry(1, index, 200)));
+    assert_eq!(read_all_entries(&*env.open().expect("opens").log.reader()), entries);
+}
+
+#[test]
+fn the_preallocated_bytes_and_later_votes_fit_on_a_full_disk() {
+    for count in 1..80 {
+        let env = WalTestEnv::new(1, 65_536);
+        let mut log = env.create().expect("creates").log;
+        append_entries(&mut *log, count, 1_990);
+        let length = |name: &String| env.bytes(format!("/wal/{name}").as_ref()).len() as u64;
+        env.disk.set_capacity(env.names().iter().map(length).sum());
+        let bytes = log.preallocated_bytes().expect("the WAL preallocates");
+        assert!(bytes > 65_536 / 3, "{bytes} bytes after {count} entries");
+        let large = entry(1, count + 1, usize::try_from(bytes).expect("it fits"));
+        append_and_sync(&mut *log, &[large], None);
+        (2..12).for_each(|term| append_and_sync(&mut *log, &[], Some(hard_state(term, count))));
+    }
 }
 
 #[test]

@@ -10,8 +10,8 @@ use crate::test_env::{WalTestEnv, append_and_sync, append_entries, entry, frame_
 
 /// Returns the term and the index of each salvaged entry.
 fn salvage(env: &WalTestEnv, first: u64) -> Vec<(u64, u64)> {
-    let entries = Wal::salvage(env.files(), Path::new("/wal"), Index(first)).expect("reads");
-    entries.iter().map(|entry| (entry.term.0, entry.index.0)).collect()
+    let log = Wal::salvage(env.files(), Path::new("/wal"), Index(first)).expect("reads");
+    log.entries.iter().map(|entry| (entry.term.0, entry.index.0)).collect()
 }
 
 fn in_first_term(indexes: impl Iterator<Item = u64>) -> Vec<(u64, u64)> {

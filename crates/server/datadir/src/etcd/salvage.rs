@@ -154,12 +154,14 @@ impl DamagedCopy<'_> {
                     format!("the last write to the raft log in {path} is incomplete or damaged")
                 }))
             }
-            Ok(_) => Ok(Some(format!(
-                "the raft log in {path} does not continue from index {}",
-                applied.index
-            ))),
+            Ok(opened_log) => {
+                self.original.check_log_owner(opened_log.identity, machine)?;
+                let index = applied.index;
+                Ok(Some(format!("the raft log in {path} does not continue from index {index}")))
+            }
             Err(fault @ (raftlog::Fault::Corrupt { .. } | raftlog::Fault::Foreign { .. })) => {
-                let mut entries = log.salvage(&site, applied.index)?.into_iter().peekable();
+                let salvaged = log.salvage(&site, applied.index)?;
+                let mut entries = salvaged.entries.into_iter().peekable();
                 // Skip the engine's last applied entry. If the log has a different term at that
                 // index, the log has diverged from the engine. The entry is then not skipped, so
                 // the check below fails and nothing is applied.
@@ -170,6 +172,9 @@ impl DamagedCopy<'_> {
                     .is_some_and(|entry| entry.index == next && entry.term >= applied.term)
                 {
                     entries.try_for_each(|entry| apply(vec![entry]))?;
+                }
+                if let Some(owner) = salvaged.identity {
+                    self.original.check_log_owner(owner, machine)?;
                 }
                 Ok(Some(self.describe_with_original_paths(&fault)))
             }

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use home::EngineProgress;
-use raftlog::{Fault, Identity, Opened};
-use units::{Entry, Index};
+use raftlog::{Fault, Identity, Opened, SalvagedLog};
+use units::Index;
 
 use super::choices::{Choices, PartKind};
 
@@ -64,8 +64,8 @@ pub trait LogPart: Send + Sync {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    fn salvage(&self, _site: &LogSite<'_>, _first: Index) -> Result<Vec<Entry>, Fault> {
-        Ok(Vec::new())
+    fn salvage(&self, _site: &LogSite<'_>, _first: Index) -> Result<SalvagedLog, Fault> {
+        Ok(SalvagedLog::default())
     }
 
     /// Returns whether the log survives a restart of the process.
@@ -117,7 +117,7 @@ mod wal {
     use raftlog_wal::files::{FsyncMode, OsFiles};
     use raftlog_wal::{SEGMENT_BYTES, Wal};
 
-    use super::{Entry, Fault, Identity, Index, LogPart, LogSite, Opened};
+    use super::{Fault, Identity, Index, LogPart, LogSite, Opened, SalvagedLog};
 
     struct WalPart;
 
@@ -149,7 +149,7 @@ mod wal {
             Wal::open_for_engine(files(site), site.directory, SEGMENT_BYTES, engine)
         }
 
-        fn salvage(&self, site: &LogSite<'_>, first: Index) -> Result<Vec<Entry>, Fault> {
+        fn salvage(&self, site: &LogSite<'_>, first: Index) -> Result<SalvagedLog, Fault> {
             Wal::salvage(files(site), site.directory, first)
         }
     }

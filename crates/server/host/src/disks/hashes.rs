@@ -65,9 +65,9 @@ pub(crate) struct CompactionHashes {
     is_awaited: Arc<AtomicBool>,
     /// Throttles the scan that computes a hash.
     pub(crate) pace: Arc<Pace>,
-    /// Notified when a compaction is not hashed. This starts a scrub, a slow read of the whole
-    /// store that verifies its checksums.
-    pub(super) hash_skipped: Arc<Notify>,
+    /// Notified for each compaction. This starts a scrub, a slow read of the whole store that
+    /// verifies its checksums.
+    pub(super) compaction_started: Notify,
     checks: Checks,
     peers: Arc<PeerNetwork>,
     shutdown: Arc<Shutdown>,
@@ -85,13 +85,13 @@ impl CompactionHashes {
         runtime: Runtime,
     ) -> Self {
         let (hashing_permit, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
-        let (by_revision, hash_skipped) = Default::default();
+        let (by_revision, compaction_started) = Default::default();
         Self {
             by_revision,
             hashing_permit,
             is_awaited,
             pace,
-            hash_skipped,
+            compaction_started,
             checks,
             peers,
             shutdown,
@@ -163,6 +163,7 @@ impl CompactionHashes {
     /// applied state at that moment, before any version is dropped. `previous` is the revision of
     /// the preceding compaction, which has finished. Returns whether hashing has started.
     pub(crate) fn hash_compaction(&self, published: &Published, previous: Revision) -> bool {
+        self.compaction_started.notify_one();
         let Ok(permit) = Arc::clone(&self.hashing_permit).try_acquire_owned() else {
             // The previous compaction's hash is still being computed, so skip this one. Members
             // then compare other revisions.
@@ -182,10 +183,8 @@ impl CompactionHashes {
             (!stopping.has_stopped()).then_some(priority)
         });
         let (is_needed, runtime) = (self.is_hash_needed(&published), self.runtime.clone());
-        let hash_skipped = Arc::clone(&self.hash_skipped);
         self.runtime.spawn_blocking(move || {
             if !runtime.block_on(is_needed) {
-                hash_skipped.notify_one();
                 return drop(published);
             }
             let hashed = catch_panic(|| {

@@ -106,6 +106,10 @@ impl Backend for MeteredEngine {
         defragmented
     }
 
+    fn scrub_files(&self) -> Result<u64, Fault> {
+        self.engine.scrub_files()
+    }
+
     fn merge_soon(&self) {
         self.engine.merge_soon();
     }
@@ -145,7 +149,8 @@ impl Backend for MeteredEngine {
     }
 }
 
-/// A Raft log that records write metrics, and reports its sync latency to the background scheduler.
+/// A Raft log that records write metrics, and reports its sync latency to the background scheduler
+/// and its use of space to the space monitor.
 pub(crate) struct MeteredLog {
     log: Box<dyn RaftLog>,
     metrics: Arc<Metrics>,
@@ -155,11 +160,13 @@ pub(crate) struct MeteredLog {
 
 impl MeteredLog {
     pub(crate) fn new(
-        log: Box<dyn RaftLog>,
+        mut log: Box<dyn RaftLog>,
         metrics: Arc<Metrics>,
         pace: Arc<Pace>,
         free_space: Arc<FreeSpace>,
     ) -> Self {
+        log.set_space_waiter(free_space.log_waiter());
+        free_space.set_log_preallocated(log.preallocated_bytes());
         Self { log, metrics, pace, free_space }
     }
 
@@ -169,6 +176,7 @@ impl MeteredLog {
         if let Some(cost) = self.log.last_write() {
             self.metrics.note_log_write(cost);
         }
+        self.free_space.set_log_preallocated(self.log.preallocated_bytes());
         result
     }
 }

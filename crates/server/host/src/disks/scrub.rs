@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
 use state::TABLES;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::{BlockingReads, CompactionHashes};
+use super::{BlockingReads, CompactionHashes, SharedStores};
 use crate::error::Error;
 
 /// The rate limit of a scrub, so that its load does not grow with the store.
@@ -21,19 +21,46 @@ const BYTES_PER_SECOND: f64 = (2 << 20) as f64;
 /// files open.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Scrubs the store after each compaction for which no keyspace hash was computed. Computing the
-/// hash reads all data, so the other compactions need no scrub. Damaged data stops the member, as
-/// in any read.
-pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<BlockingReads>) {
+/// The longest pause between two scrubs, for a store that is rarely or never compacted.
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// Scrubs the store after each compaction, and after [`PAUSE_MAX`] without one. Damaged data stops
+/// the member, as in any read.
+pub(crate) async fn run(
+    hashes: Arc<CompactionHashes>,
+    reads: Arc<BlockingReads>,
+    stores: Arc<SharedStores>,
+) {
     loop {
-        hashes.hash_skipped.notified().await;
+        _ = timeout(PAUSE_MAX, hashes.compaction_started.notified()).await;
         let started = Instant::now();
-        for table in TABLES {
-            // A read fails only if the member has stopped.
-            let Ok(()) = scrub_table(&reads, table).await else { return };
-        }
+        // A read fails only if the member has stopped.
+        let Ok(()) = scrub_store(&reads, &stores).await else { return };
         info!("took" = ?started.elapsed(), "finished scrubbing the store");
     }
+}
+
+/// Verifies the engine's files, or reads all records if the engine cannot do that.
+async fn scrub_store(reads: &BlockingReads, stores: &Arc<SharedStores>) -> Result<(), Error> {
+    let step = || {
+        let stores = Arc::clone(stores);
+        reads.read(move |_| stores.with(|open| open.backend.scrub_files()).unwrap_or(Ok(0)))
+    };
+    let mut has_files = false;
+    while let bytes @ 1.. = step().await? {
+        has_files = true;
+        throttle(bytes).await;
+    }
+    if !has_files {
+        for table in TABLES {
+            scrub_table(reads, table).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn throttle(bytes: u64) {
+    sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)).await;
 }
 
 async fn scrub_table(reads: &BlockingReads, table: Table) -> Result<(), Error> {
@@ -42,7 +69,7 @@ async fn scrub_table(reads: &BlockingReads, table: Table) -> Result<(), Error> {
         let step = reads.read(move |state| read_step(&**state.snapshot.view(), table, &end));
         let (bytes, last_key) = step.await?;
         next_end = last_key.map(Bound::Excluded);
-        sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)).await;
+        throttle(bytes as u64).await;
     }
     Ok(())
 }

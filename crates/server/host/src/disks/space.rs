@@ -15,15 +15,18 @@
 //! The thresholds scale with the engine's size and the recent write volume ([`home::SpaceLimits`]).
 //!
 //! Each check also gives the Raft node a budget of bytes for new log entries. If the node uses up
-//! the budget before the next check, it treats the disk as full.
+//! the budget before the next check, it treats the disk as full. If another program takes
+//! that space first, the log's write waits until there is space again.
 
 mod disk;
 mod gauge;
 
+use std::cell::Cell;
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use backend::Stats;
@@ -31,6 +34,7 @@ use home::{SpaceDemand, SpaceLimits};
 use hosting::Sleeper;
 use node::{Event, Intake};
 use parking_lot::Mutex;
+use raftlog::SpaceWaiter;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -56,6 +60,9 @@ const LOW_SPACE_DECAY_DIVISOR: u64 = 32;
 /// example because of a quota.
 const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// How often a log write that waits for space repeats its warning.
+const WAIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The space that a received snapshot must leave free. Its installation writes a few small files
 /// before it frees the old data and the old log.
 const INSTALL_BYTES: u64 = 1 << 20;
@@ -79,6 +86,10 @@ pub(crate) struct FreeSpace {
     level: AtomicU8,
     /// The bytes appended to the log since the last check.
     logged_bytes: AtomicU64,
+    /// The bytes of entries that fit into the log without free space; `u64::MAX` if unknown.
+    log_preallocated_bytes: AtomicU64,
+    /// Whether the member is stopping, so that no write may wait for space.
+    is_stopping: AtomicBool,
     is_full: watch::Sender<bool>,
     fullest: Mutex<Option<DiskSpace>>,
 }
@@ -120,6 +131,8 @@ impl SpaceMonitor {
                 level: AtomicU8::new(SpaceLevel::Ample as u8),
                 disks: Mutex::new(disks),
                 logged_bytes: AtomicU64::new(0),
+                log_preallocated_bytes: AtomicU64::new(u64::MAX),
+                is_stopping: AtomicBool::new(false),
                 is_full: watch::Sender::new(false),
                 fullest: Mutex::new(None),
             }),
@@ -161,6 +174,12 @@ impl SpaceMonitor {
     fn log_budget_bytes(&self) -> u64 {
         let usable = |disk: &WatchedDisk| disk.space.free.saturating_sub(disk.limits.full / 2);
         self.free_space.disks.lock().iter().map(usable).min().unwrap_or(u64::MAX)
+    }
+
+    /// Returns how many bytes of entries the log can store before a write fails.
+    fn log_room_bytes(&self) -> u64 {
+        let free = self.free_space.fullest().map_or(u64::MAX, |space| space.free);
+        free.saturating_add(self.free_space.log_preallocated_bytes.load(Ordering::Relaxed))
     }
 
     fn log_level(&self, disks: &[WatchedDisk]) {
@@ -231,6 +250,29 @@ impl FreeSpace {
     /// Counts bytes appended to the log.
     pub(crate) fn count_logged(&self, bytes: u64) {
         self.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_log_preallocated(&self, bytes: Option<u64>) {
+        self.log_preallocated_bytes.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Returns the function with which the log waits for space. Each call waits for one check,
+    /// which may release the reserve.
+    pub(crate) fn log_waiter(self: &Arc<Self>) -> SpaceWaiter {
+        let (free_space, warned_at) = (Arc::clone(self), Cell::new(None::<Instant>));
+        Box::new(move || {
+            if warned_at.get().is_none_or(|at| at.elapsed() >= WAIT_WARNING_INTERVAL) {
+                warn!("disk is full; the raft log waits for free space");
+                warned_at.set(Some(Instant::now()));
+            }
+            thread::sleep(CHECK_INTERVAL);
+            !free_space.is_stopping.load(Ordering::Relaxed)
+        })
+    }
+
+    /// Makes a log write fail instead of waiting for space, so that the member can stop.
+    pub(crate) fn stop_waiting(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Returns the space on the disk with the fewest free bytes, if any disk reports its space.
@@ -338,7 +380,9 @@ pub(crate) fn run(
     sleeper: &Sleeper,
 ) {
     loop {
-        if monitor.check(stores.stats()) {
+        let has_changed = monitor.check(stores.stats());
+        queues.post(Event::LogRoom { bytes: monitor.log_room_bytes() });
+        if has_changed {
             queues.post(Event::Intake(monitor.free_space.intake()));
         }
         queues.post(Event::FreeSpace {
@@ -346,7 +390,7 @@ pub(crate) fn run(
             spare_bytes: monitor.free_space.spare_bytes(),
         });
         if !sleeper.wait(CHECK_INTERVAL) {
-            return;
+            return monitor.free_space.stop_waiting();
         }
     }
 }
@@ -422,6 +466,15 @@ mod tests {
         assert_eq!(free_space.spare_bytes(), 0);
         assert_eq!(free_space.bytes_for_image(), 20 << 20);
         assert_eq!(free_space.bytes_for_records(), 10 << 20);
+    }
+
+    #[test]
+    fn the_log_waits_for_space_only_until_the_member_stops() {
+        let free_space = SpaceMonitor::for_disks(Vec::new()).free_space();
+        let wait = free_space.log_waiter();
+        assert!(wait());
+        free_space.stop_waiting();
+        assert!(!wait());
     }
 
     #[test]
