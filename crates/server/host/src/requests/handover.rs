@@ -1,15 +1,18 @@
 //! Transfers leadership: on a client's request, when the leader stops, when its disk is full, and
-//! when it cannot read its own data to send a snapshot.
+//! when it cannot read its own data to send a snapshot. If that data is damaged, the member stops
+//! afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::Fault;
 use node::{Event, Ticket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use units::NodeId;
 use upkeep::Incident;
+use upkeep::peer_rpc::{PeerRequest, PeerResponse, ProbeReport};
 
 use super::{LocalRequests, wait_for_result};
 use crate::config::Config;
@@ -158,6 +161,39 @@ impl LeadershipHandover {
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// Stops this member after a snapshot has found `damage` in its data, as any other read would.
+    /// The next start can then repair it. It first waits until the other voters form a quorum
+    /// without it, which may need the peer that the snapshot was for.
+    pub(crate) async fn stop_when_dispensable(&self, mut damage: watch::Receiver<Option<Fault>>) {
+        let found = damage.wait_for(Option::is_some).await.map(|fault| fault.clone());
+        let Ok(Some(fault)) = found else { return };
+        loop {
+            // Wait first, because a peer's report can be almost an election timeout old.
+            sleep(self.config.consensus.election_timeout).await;
+            if self.do_others_form_a_quorum().await {
+                break;
+            }
+        }
+        self.transfer_before_stop().await;
+        self.requests.shutdown.fail(fault);
+    }
+
+    /// Returns whether a majority of the voters, not counting this member, serves linearizable
+    /// reads.
+    async fn do_others_form_a_quorum(&self) -> bool {
+        let voters = self.latest.peek(|state| state.conf_state.voters.clone());
+        let mut serving = 0;
+        for &id in voters.iter().filter(|id| **id != self.latest.identity.node) {
+            if let Ok(PeerResponse::Probe(report)) =
+                self.peers.request(id, PeerRequest::Probe(())).await
+                && report == i32::from(ProbeReport::Timely)
+            {
+                serving += 1;
+            }
+        }
+        serving > voters.len() / 2
     }
 
     /// Transfers leadership whenever this member is the leader and its disk is full. Each attempt

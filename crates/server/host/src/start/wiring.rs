@@ -201,6 +201,7 @@ impl StartupContext {
             states: parking_lot::Mutex::default(),
             arrived_at: parking_lot::Mutex::default(),
             failed_receiver: tokio::sync::watch::Sender::default(),
+            damage: tokio::sync::watch::Sender::default(),
             negotiations: Arc::default()
         }));
         let effects = Arc::new(wire!(EffectExecutor {
@@ -310,6 +311,7 @@ impl StartupContext {
         let (config, queues) = (Arc::clone(&self.config), Arc::clone(&self.queues));
         let is_full = self.free_space.watch_full();
         let failed_receiver = effects.snapshot_sender.failed_receiver.subscribe();
+        let damage = effects.snapshot_sender.damage.subscribe();
         effects.shutdown.spawn(async move {
             let first_election = async {
                 if config.hasten_first_election {
@@ -323,6 +325,7 @@ impl StartupContext {
                 transfer_monitor::run(&handover.requests),
                 handover.transfer_when_disk_full(is_full),
                 handover.transfer_when_damaged(failed_receiver),
+                handover.stop_when_dispensable(damage),
             );
         });
     }

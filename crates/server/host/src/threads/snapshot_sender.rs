@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use backend::{Fault, Records, Table};
 use bytes::Bytes;
 use hosting::SnapshotEncoder;
 use machine::Snapshot;
@@ -53,6 +54,9 @@ pub(crate) struct SnapshotSender {
     /// The peer whose snapshot last failed because this member could not read its own data. A
     /// change triggers a leadership transfer.
     pub(crate) failed_receiver: watch::Sender<Option<NodeId>>,
+    /// The damage that reading a snapshot has found in this member's data. The member stops once
+    /// the cluster can do without it.
+    pub(crate) damage: watch::Sender<Option<Fault>>,
     /// Read-locked by each task that is querying a peer for the formats that it accepts. Such a
     /// task owns a snapshot, which keeps the engine open, so `close` waits for it.
     pub(crate) negotiations: Arc<RwLock<()>>,
@@ -176,6 +180,7 @@ impl SnapshotSender {
             let image = state
                 .and_then(|published| self.images.export(&published, &snapshot.0, image_format));
             let (header, records) = image.unwrap_or(snapshot);
+            let records = Box::new(DamageReporter { records, damage: self.damage.clone() });
             return Ok((
                 header,
                 Box::new(SnapshotEncoder::new(self.stores.pace.paced_records(records))),
@@ -189,6 +194,22 @@ impl SnapshotSender {
             .ok_or_else(not_mixed)?;
         let state = Arc::new(self.stores.pace.awaited_state(&state));
         snapshot_for_etcd((self.latest.identity.node, to), &snapshot.0, state, &self.shutdown)
+    }
+}
+
+/// Reports the damage that reading these records finds.
+struct DamageReporter {
+    records: Snapshot,
+    damage: watch::Sender<Option<Fault>>,
+}
+
+impl Records for DamageReporter {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        self.records.next().inspect_err(|fault| {
+            if matches!(fault, Fault::Corrupt { .. }) {
+                self.damage.send_replace(Some(fault.clone()));
+            }
+        })
     }
 }
 
@@ -212,7 +233,6 @@ impl Source for LeaderSnapshotSource {
         self.content.next().inspect_err(|cause| {
             error!(
                 "error" = cause.0,
-                "advice" = "if its data is damaged, replace it after the others have caught up",
                 "this member cannot read its snapshot, so another voter should send one"
             );
             self.failed_receiver.send_replace(Some(self.to));
