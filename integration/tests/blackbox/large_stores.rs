@@ -178,8 +178,8 @@ fn a_leader_with_a_damaged_or_missing_file_leaves_the_snapshot_to_another_voter(
         let damaged = &mut cluster.members[leader];
         damaged.wait_for_log(&["cannot read its snapshot"]);
         damaged.wait_for_log(&["leadership transfer finished"]);
-        assert!(damaged.is_running(), "the quorum needed it during the snapshot");
-        damaged.terminate();
+        assert!(!damaged.wait_for_exit().success());
+        damaged.kill();
         cluster.wait_for_same_hashes();
     }
 }

@@ -1,6 +1,7 @@
 //! Tests member repair: a member whose data has diverged or is damaged replaces it with a copy from
 //! the other members.
 
+mod damaged_files;
 mod outdated;
 
 use std::fs;

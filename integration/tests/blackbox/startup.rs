@@ -5,7 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Process, Server, WAIT_MAX, eventually};
+use integration::{Cluster, Consistency, Process, Release, Server, WAIT_MAX, eventually};
+
+use crate::migration::put;
+use crate::remedies::check_has_key;
 
 /// Runs the server with only these flags, in an empty directory, until it exits. Returns its exit
 /// code and its output.
@@ -279,4 +282,48 @@ fn addresses_in_use_are_refused() {
     let status = second.members[0].fail_to_start(&["address already in use"]);
     assert_eq!(status.code(), Some(1), "{status}");
     println!("rejected: an address in use");
+}
+
+#[test]
+fn a_member_waits_for_its_data_directory_and_then_takes_over() {
+    let older = Cluster::start_server(&Server::of_release(Release::V0_1_4), 1, &[]);
+    for mut old in [Cluster::start(1), older, Cluster::start_genuine("3.7", 1, &[])] {
+        let mut new = Cluster::prepare(Server::under_test(), 1, &[]);
+        let member = &mut new.members[0];
+        member.data_dir.clone_from(&old.members[0].data_dir);
+        member.spawn();
+        member.wait_for_log(&["is in use by another process; waiting"]);
+        assert!(member.terminate().success(), "a signal must end the wait");
+        member.spawn();
+        member.wait_for_log(&["is in use by another process; waiting"]);
+        put(&old.members[0], "last");
+        old.terminate(0);
+        member.wait_until_ready();
+        check_has_key(member, "last");
+    }
+}
+
+/// The calls of systemd's `@resources` and `@chown` groups. Hardened units for etcd forbid them,
+/// and kill the process.
+const FORBIDDEN_CALLS: &str = "ioprio_set,mbind,migrate_pages,move_pages,?nice,sched_setaffinity,\
+    sched_setattr,sched_setparam,sched_setscheduler,set_mempolicy,setpriority,?setrlimit,?chown,\
+    fchown,fchownat,?lchown";
+
+#[test]
+fn a_member_under_a_seccomp_filter_makes_no_call_that_hardened_units_forbid() {
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    let (trace, etcdctl) = (cluster.path().join("trace"), cluster.own_etcdctl());
+    let calls = format!("--trace=fdatasync,{FORBIDDEN_CALLS}");
+    let output = format!("--output={}", trace.display());
+    let member = &mut cluster.members[0];
+    // `--seccomp-bpf` installs a real filter, and `-D` keeps the member a child of this test.
+    member.set_launcher(&["strace", "-Dfqq", "--seccomp-bpf", "--signal=none", &calls, &output]);
+    member.start();
+    put(member, "key");
+    etcdctl.run(&["compaction", "--physical", "2"]);
+    etcdctl.run(&["defrag"]);
+    assert!(member.terminate().success());
+    let trace = fs::read_to_string(trace).expect("strace has written it");
+    let (syncs, others): (Vec<_>, Vec<_>) = trace.lines().partition(|it| it.contains("fdatasync"));
+    assert!(!syncs.is_empty() && others.is_empty(), "{others:?}");
 }

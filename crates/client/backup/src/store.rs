@@ -373,6 +373,7 @@ fn create_pending(directory: &Path) -> Result<PendingFile, Error> {
     let file = PendingFile::for_target(&directory.join(name))?;
     if let (Ok(created), Ok(parent)) = (file.file().metadata(), directory.metadata())
         && created.uid() == 0
+        && parent.uid() != 0
     {
         // Ignore errors. Some file systems have no owners, and the backup is valid regardless.
         drop(fchown(file.file(), Some(parent.uid()), None));

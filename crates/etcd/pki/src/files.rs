@@ -68,7 +68,11 @@ fn write_atomically(path: &Path, text: &str, template: Option<&Metadata>) -> Res
     let replace = || {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
         if let Some(template) = template {
-            fchown(&file, Some(template.uid()), Some(template.gid()))?;
+            // A seccomp filter may kill the process on `fchown`, so avoid a needless call.
+            let created = file.metadata()?;
+            if (created.uid(), created.gid()) != (template.uid(), template.gid()) {
+                fchown(&file, Some(template.uid()), Some(template.gid()))?;
+            }
             file.set_permissions(template.permissions())?;
         }
         file.write_all(text.as_bytes()).and_then(|()| file.sync_all())?;

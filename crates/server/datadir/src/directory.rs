@@ -21,6 +21,7 @@
 //!   DIR/member/leaving       a conversion to etcd that is in progress
 //! ```
 
+mod lock;
 mod owner;
 mod parts_file;
 
@@ -42,6 +43,7 @@ use crate::clean_stop::{self, CLEAN_STOP_FILE};
 use crate::etcd::separate_dir;
 use crate::{ChosenStores, Error, LogSite};
 
+pub use self::lock::DataDirLock;
 pub use self::owner::shell_quote;
 pub(crate) use self::owner::{
     COMMIT_MARKER_FILE, DirOwner, FROM_ETCD_WORK_DIR, TO_ETCD_WORK_DIR, write_placeholder,
@@ -52,6 +54,7 @@ pub(crate) use home::fsync_dir as sync_directory;
 
 /// The names of the files in `member` that [`RecoveryFiles`](crate::RecoveryFiles) manages.
 pub(crate) const TIMELINE_FILE: &str = "timeline.json";
+pub(crate) const FENCED_FILE: &str = "fenced";
 pub(crate) const FORCE_TOKEN_FILE: &str = "forced";
 pub(crate) const FORCE_IDS_FILE: &str = "forced-ids";
 
@@ -126,11 +129,22 @@ impl DataDir {
         })
     }
 
-    /// Returns the disk space used by the Raft log.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn log_bytes(&self) -> u64 {
-        home::disk_usage(&self.log)
+    /// Rewrites a damaged `member/parts`, if the directory contains the chosen log and the chosen
+    /// engine. Each component has its own directory, so they are the ones that wrote the data.
+    /// Returns whether the file was rewritten.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn repair_parts_file(&self, stores: &ChosenStores) -> Result<bool, Error> {
+        let is_repairable = stores.names.is_file_damaged(&self.member)
+            && DirOwner::of(&self.root)? == DirOwner::Etcdd
+            && stores.engine.is_there(&self.engine)
+            && stores.log.is_there(&self.log_site()) == Ok(true);
+        if is_repairable {
+            stores.names.mark_finished(&self.member)?;
+        }
+        Ok(is_repairable)
     }
 
     /// Returns the high-water mark file, which is used to detect a stale or missing Raft log.

@@ -53,7 +53,8 @@ mod times_file;
 
 pub use convert::{Conversion, Converted};
 pub use directory::{
-    DataDir, DataLocation, StoreNames, raise_descriptors_max, salvage_hint, shell_quote,
+    DataDir, DataDirLock, DataLocation, StoreNames, raise_descriptors_max, salvage_hint,
+    shell_quote,
 };
 pub use error::{Error, Unavailable};
 pub use journal_member_data::JournalMemberData;

@@ -7,6 +7,7 @@
 //!
 //! ```text
 //!   DIR/member/timeline.json   the timeline, the other members, and whether the member is fenced
+//!   DIR/member/fenced          exists while the member is fenced, in case that file is damaged
 //!   DIR/member/forced          exists if the last start used --force-new-cluster; contains
 //!                              the token for --force-new-cluster-again, and the peer URLs
 //!   DIR/member/forced-ids      the IDs that --force-new-cluster-on has already used, one per line
@@ -21,7 +22,9 @@ use lifecycle::fencing::TimelineRecord;
 use lifecycle::force::{ForceRecord, LastStart};
 
 use crate::Error;
-use crate::directory::{FORCE_IDS_FILE, FORCE_TOKEN_FILE, TIMELINE_FILE, io_error, sync_directory};
+use crate::directory::{
+    FENCED_FILE, FORCE_IDS_FILE, FORCE_TOKEN_FILE, TIMELINE_FILE, io_error, sync_directory,
+};
 
 /// The recovery files of one data directory. Each write is atomic and durable, with one exception:
 /// on a full disk, fencing or unfencing the member overwrites the file in place.
@@ -46,10 +49,26 @@ impl RecoveryFiles {
         let Some(bytes) = self.read(TIMELINE_FILE)? else { return Ok(TimelineRecord::default()) };
         serde_json::from_slice(&bytes).map(TimelineRecord::reloaded).map_err(|error| {
             Error::DataDir(format!(
-                "{} is damaged ({error}); remove it unless this member was fenced",
+                "{} is damaged ({error}); remove it unless this member was fenced, as the file \
+                 `{FENCED_FILE}` next to it would show",
                 self.member.join(TIMELINE_FILE).display()
             ))
         })
+    }
+
+    /// Removes a damaged timeline record, unless the member is fenced. A running member rebuilds
+    /// the record from its engine and its peers. Returns whether the file was removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn discard_damaged_timeline(&self) -> Result<bool, Error> {
+        let Some(bytes) = self.read(TIMELINE_FILE)? else { return Ok(false) };
+        let is_damaged = serde_json::from_slice::<TimelineRecord>(&bytes).is_err();
+        if !is_damaged || self.member.join(FENCED_FILE).exists() {
+            return Ok(false);
+        }
+        self.write(TIMELINE_FILE, None).map(|()| true)
     }
 
     /// Stores the timeline record. A blank record removes the file.
@@ -58,17 +77,20 @@ impl RecoveryFiles {
     ///
     /// Fails on an I/O error.
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
+        // A failure here must not keep the fence from being stored.
+        let marked = self.write(FENCED_FILE, record.fence().map(|_| ""));
         let text = serde_json::to_string(record).expect("the record is plain data");
         let written = self.write(TIMELINE_FILE, (!record.is_blank()).then_some(&text));
         // Fencing and unfencing the member must work on a full disk too, so fall back to
         // overwriting the file. Its existing block has enough space. A torn write is safe, because
-        // a damaged file stops the member from starting.
+        // a damaged file stops a fenced member from starting.
         let was_fenced = || self.timeline().is_ok_and(|stored| stored.fence().is_some());
         let path = self.member.join(TIMELINE_FILE);
         written.or_else(|error| match record.fence().is_some() || was_fenced() {
             true => overwrite_in_place(&path, &text).map_err(|_| error),
             false => Err(error),
-        })
+        })?;
+        marked
     }
 
     /// Reads what earlier starts have recorded about `--force-new-cluster`.

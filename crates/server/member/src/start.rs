@@ -17,6 +17,7 @@ mod journal;
 mod recovery_effects;
 mod repair;
 mod running;
+mod takeover;
 
 use std::sync::Arc;
 
@@ -67,6 +68,7 @@ pub(crate) async fn run(
     peer_listeners: BoundSockets,
     servers: &mut MemberServers,
 ) -> Result<(RunningMember, Lifecycle), MemberExit> {
+    takeover::run(ctx).await?;
     let mut driver = StartupDriver {
         ctx,
         servers,

@@ -28,7 +28,7 @@
 //! # Invariants
 //!
 //! - The marker is created before any content directory. So a directory that has data but no marker
-//!   was not created by this crate, and is never modified.
+//!   is damaged or was not created by this crate, and is never modified.
 //! - The marker is replaced by a rename, and only ever points to a complete, durable database. So
 //!   after a crash, either the old or the new database is current, and the next open removes all
 //!   other content directories.

@@ -36,7 +36,7 @@ pub struct StorageDirKind {
 /// # Invariants
 ///
 /// - The marker is created before any content directory. So a directory that has data but no marker
-///   was not created by this type.
+///   is damaged, or was not created by this type.
 /// - The marker is replaced by a rename, and only ever points to a complete, durable content
 ///   directory. The number 0 means that there is no content directory yet.
 #[derive(Debug)]
@@ -235,6 +235,11 @@ impl StorageDirKind {
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => {
+                // Look for the marker again, because another process may have just created both it
+                // and the content.
+                if self.has_only_own_files(directory)? && !path.exists() {
+                    return Err(Fault::corrupt(&path, "it is missing"));
+                }
                 // A crash during the first open can leave the lock file and the temporary marker
                 // behind.
                 let mut entry_names = entry_names(directory)?.into_iter();

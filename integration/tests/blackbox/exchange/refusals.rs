@@ -56,7 +56,9 @@ fn an_etcd_directory_is_converted_once_and_only_if_it_is_intact() {
     let new = old.join("member/converting");
     let mut second = Cluster::prepare(&ours.server, 1, &[]);
     second.members[0].data_dir.clone_from(&old);
-    second.members[0].fail_to_start(&["is in use by another process"]);
+    second.members[0].spawn();
+    second.members[0].wait_for_log(&["is in use by another process; waiting"]);
+    second.members[0].kill();
     cluster.terminate(0);
 
     cluster.members[0].replace_binary(&ours.server);

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::{check_owned_by_etcdd, io_error, sync_directory};
+use super::{check_owned_by_etcdd, io_error, log_dir_name, sync_directory};
 use crate::Error;
 
 /// The file's name in the `member` directory.
@@ -72,6 +72,25 @@ impl StoreNames {
         }))
     }
 
+    /// Returns whether the file differs from these names without a valid reason. It has one if it
+    /// marks the directory as unfinished, has a later format, or names a component that is there.
+    pub(super) fn is_file_damaged(&self, member: &Path) -> bool {
+        let text = match fs::read(member.join(FILE)) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Err(error) => {
+                let is_missing = error.kind() == io::ErrorKind::NotFound;
+                return is_missing && Self::infer_legacy(member).is_some_and(|it| it != *self);
+            }
+        };
+        if let Some(named) = Self::parse(&text) {
+            let has_engine = named.engine != self.engine && member.join(&named.engine).exists();
+            let has_log = named.log != self.log && member.join(log_dir_name(&named.log)).exists();
+            return named != *self && !has_engine && !has_log;
+        }
+        let version = text.lines().next().and_then(|line| line.rsplit(' ').next()?.parse().ok());
+        text != UNFINISHED && version.is_none_or(|version: u32| version <= 1)
+    }
+
     /// Returns whether the member uses a journal instead of a Raft log.
     pub(crate) fn uses_journal(&self) -> bool {
         self.log == JOURNAL_LOG_NAME
@@ -86,8 +105,8 @@ impl StoreNames {
     /// it is unfinished.
     pub(crate) fn read(member: &Path) -> Result<Option<Self>, Error> {
         let path = member.join(FILE);
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
+        let text = match fs::read(&path) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Self::infer_legacy(member));
             }

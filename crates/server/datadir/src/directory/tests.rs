@@ -135,6 +135,34 @@ fn a_directory_opens_only_with_the_components_that_wrote_it() {
 }
 
 #[test]
+fn a_damaged_parts_file_is_rewritten_only_for_the_components_that_are_there() {
+    let (temporary, stores) = (tempfile::tempdir().expect("a directory"), default_stores());
+    let data = inspect(temporary.path()).expect("the directory is empty");
+    data.create(&stores).expect("create succeeds");
+    let is_repaired = |content: &[u8]| {
+        fs::write(data.member.join("parts"), content).expect("the write succeeds");
+        data.repair_parts_file(&stores).expect("the directory is writable")
+    };
+    assert!(!is_repaired(b""), "there is neither a log nor an engine");
+    for directory in [&data.log, &data.engine, &data.member.join("redb")] {
+        fs::create_dir(directory).expect("mkdir succeeds");
+    }
+    fs::write(data.log.join("0.wal"), "").expect("the write succeeds");
+    for damaged in [&b""[..], b"\xff", b"etcdd data directory 1\nraft-log=wal\nbackend=lsl\n"] {
+        assert!(is_repaired(damaged));
+        inspect(temporary.path()).expect("the file is valid again");
+    }
+    for valid in [
+        "etcdd data directory 1\nraft-log=wal\nbackend=lsm\n",
+        "etcdd data directory 1\nraft-log=wal\nbackend=redb\n",
+        "etcdd data directory 2\nraft-log=wal\nbackend=lsm\n",
+        "etcdd data directory, not finished\n",
+    ] {
+        assert!(!is_repaired(valid.as_bytes()), "{valid}");
+    }
+}
+
+#[test]
 fn an_interrupted_repair_loses_neither_engine() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let data = inspect(temporary.path()).expect("the directory is empty");

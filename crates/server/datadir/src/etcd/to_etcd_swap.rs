@@ -30,7 +30,7 @@ use super::from_etcd_swap::{archived_etcd_dirs, move_entries, sorted_entry_names
 use super::{DB, WAL, default_wal_dir, snap_dir};
 use crate::clean_stop::CLEAN_STOP_FILE;
 use crate::directory::{
-    COMMIT_MARKER_FILE, FORCE_IDS_FILE, FORCE_TOKEN_FILE, TIMELINE_FILE, TIMES_FILE,
+    COMMIT_MARKER_FILE, FENCED_FILE, FORCE_IDS_FILE, FORCE_TOKEN_FILE, TIMELINE_FILE, TIMES_FILE,
     TO_ETCD_WORK_DIR, io_error, log_dir_name, sync_dir, write_placeholder,
 };
 use crate::target::{create_file, remove_tree};
@@ -38,8 +38,9 @@ use crate::{Error, StoreNames};
 
 /// The entries that etcdd may create in `member`, other than the chosen log's and engine's
 /// directories.
-const ETCDD_ENTRIES: [&str; 10] = [
+const ETCDD_ENTRIES: [&str; 11] = [
     home::HighWaterMark::FILE,
+    FENCED_FILE,
     FORCE_IDS_FILE,
     FORCE_TOKEN_FILE,
     CLEAN_STOP_FILE,

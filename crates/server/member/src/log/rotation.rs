@@ -91,8 +91,18 @@ impl RotatingFile {
         self.bytes = 0;
         // Sending fails if a wakeup is already pending, which is harmless.
         let _ = self.wake.try_send(());
-        chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))
+        copy_owner(&metadata, &self.path)
     }
+}
+
+/// Gives `path` the owner of another file. The call is skipped if it would change nothing, because
+/// a seccomp filter may kill the process on `chown`.
+fn copy_owner(from: &fs::Metadata, path: &Path) -> io::Result<()> {
+    let current = path.metadata()?;
+    if (current.uid(), current.gid()) == (from.uid(), from.gid()) {
+        return Ok(());
+    }
+    chown(path, Some(from.uid()), Some(from.gid()))
 }
 
 /// Returns an unused name for a rotated file. If another file was rotated in the same millisecond,
@@ -215,7 +225,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut encoder = GzEncoder::new(options.open(&target)?, Compression::default());
     io::copy(&mut source, &mut encoder)?;
     encoder.finish()?;
-    chown(&target, Some(metadata.uid()), Some(metadata.gid()))?;
+    copy_owner(&metadata, &target)?;
     fs::remove_file(path)
 }
 

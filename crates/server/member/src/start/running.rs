@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Api;
+use datadir::DataDirLock;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use host::Handle;
@@ -40,6 +41,7 @@ pub(crate) struct RunningMember {
     tasks: JoinSet<()>,
     /// State that only startup uses. The mutex is there only to make the member `Sync`.
     pending: Mutex<PendingStartup>,
+    _data_dir_lock: Option<DataDirLock>,
 }
 
 /// The state that a running member needs until it has finished starting.
@@ -69,7 +71,14 @@ impl RunningMember {
                 let pending =
                     Mutex::new(PendingStartup { ignores_peers, peer_port, joining: None });
                 let autopilot_tasks = AutopilotTasks::new(&handle, ctx);
-                Ok(Self { handle, api: None, autopilot_tasks, tasks: JoinSet::new(), pending })
+                Ok(Self {
+                    handle,
+                    api: None,
+                    autopilot_tasks,
+                    tasks: JoinSet::new(),
+                    pending,
+                    _data_dir_lock: ctx.data.lock(),
+                })
             }
             Err(failure) => {
                 // Stop the peer thread, so that the transport's sockets on it are closed when this

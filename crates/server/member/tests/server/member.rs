@@ -24,18 +24,6 @@ async fn a_member_keeps_its_data_across_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_data_directory_is_locked_by_its_member() {
-    let (node, elsewhere) = (TestNode::new("one"), TestNode::new("one"));
-    let member = start(node.solo_config(&[])).await;
-    let mut config = elsewhere.solo_config(&[]);
-    config.data_dir = node.dir.path().join("data");
-    let second = Member::start(config).await.err().expect("it is in use");
-    assert!(second.to_string().ends_with("is in use by another process"), "{second}");
-    put(&node, "a", "1").await;
-    stop(member).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_incomplete_etcd_data_directory_is_not_modified() {
     let node = TestNode::new("one");
     let config = node.solo_config(&[]);

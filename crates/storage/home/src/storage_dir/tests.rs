@@ -98,10 +98,13 @@ fn a_foreign_directory_is_rejected_and_not_modified() {
 }
 
 #[test]
-fn an_unrecognizable_marker_is_corrupt_unless_other_files_are_there() {
-    for marker in [&b""[..], b"etcdd b\xffckend-x\nformat 1\n"] {
+fn a_missing_or_unrecognizable_marker_is_corrupt_unless_other_files_are_there() {
+    for marker in [None, Some(&b""[..]), Some(b"etcdd b\xffckend-x\nformat 1\n")] {
         let (_temp_dir, path) = storage_dir_advanced_to(1);
-        fs::write(path.join("engine"), marker).expect("the test directory is accessible");
+        let file = path.join("engine");
+        let damaged =
+            marker.map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes));
+        damaged.expect("the test directory is accessible");
         assert!(matches!(StorageDir::open(&path, KIND), Err(Fault::Corrupt { .. })));
         fs::write(path.join("notes"), "").expect("the test directory is accessible");
         assert!(matches!(StorageDir::open(&path, KIND), Err(Fault::Foreign { .. })));
