@@ -59,9 +59,9 @@ static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
         "move",
         "",
         "Changes the address of this machine, and starts its member with the same data.\n\n\
-         All running peers must reach the new address. The other voters must have a quorum, except\n\
-         with --force. Stop the member first if systemd does not run it. After an interruption,\n\
-         repeat the command.",
+         All running peers must reach the new address. The other voters must have a quorum,\n\
+         except with --force. Stop the member first if systemd does not run it. After an\n\
+         interruption, repeat the command.",
         |flags| prepare_and_start(SetupContext::existing(flags), relocate::run),
     )
     .examples(&["etcdd move --address 10.0.0.9"])

@@ -56,8 +56,8 @@ pub(crate) static COMMANDS: [Command; 6] = [
         "start",
         "",
         "Step 1: trusts a new client CA and a new peer CA.\n\n\
-         It first shuts out what has leaked, which would get the new keys too. Unless a flag names\n\
-         that, it asks in a terminal, and fails in a script.",
+         It first shuts out what has leaked, which would get the new keys too. Unless a flag\n\
+         names that, it asks in a terminal, and fails in a script.",
         |call| rotate(call, Step::Start),
     )
     .examples(&[
@@ -292,7 +292,8 @@ fn print_with_next_step(
         _ if status.dependents.is_empty() => next_step.to_owned(),
         "idle" => format!(
             "After a missed rotation, a member needs `etcdd join` with a new token. If it \
-             reaches no other member, stop it, or the old keys can read its data:\n{table}{next_step}"
+             reaches no other member, stop it, or the old keys can read its data:\n\
+             {table}{next_step}"
         ),
         _ => format!("These depend on the old CAs:\n{table}{next_step}"),
     };

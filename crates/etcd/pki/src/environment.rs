@@ -1,7 +1,7 @@
 //! Reads and writes the environment files that systemd and shells load.
 //!
-//! The syntax is that of systemd's `EnvironmentFile`, as `systemd.exec(5)` describes it. A line that
-//! systemd would skip, or that means something else than its author thinks, is an error.
+//! The syntax is that of systemd's `EnvironmentFile`, as `systemd.exec(5)` describes it. A line
+//! that systemd would skip, or that means something else than its author thinks, is an error.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -67,45 +67,62 @@ pub fn read_systemd_variables(
         let is_valid = name.starts_with(|first: char| !first.is_ascii_digit())
             && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
         if name.starts_with(BYTE_ORDER_MARK) {
-            Err("systemd skips this line; save the file without a byte order mark".to_owned())
+            Err(LineError::ByteOrderMark)
         } else if name.split_whitespace().next() == Some("export") {
-            Err("systemd skips this line; remove `export`".to_owned())
+            Err(LineError::Export)
         } else if let Some(intended) = suggest(name) {
-            Err(format!("{name} has no effect; write {intended}=VALUE"))
+            Err(LineError::Misspelled { name: name.to_owned(), intended })
         } else if is_valid {
             Ok(name.to_owned())
         } else {
-            Err(EXPECTED_ASSIGNMENT.to_owned())
+            Err(LineError::NoAssignment)
         }
     })
 }
 
-/// No error quotes a value or a malformed line, because either may be a secret.
-const EXPECTED_ASSIGNMENT: &str = "expected NAME=\"value\"";
+/// What is wrong with a line. No message quotes a value or a malformed line, because either may be
+/// a secret.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("systemd skips this line; save the file without a byte order mark")]
+    ByteOrderMark,
+    #[error("systemd may skip the next line; remove the final backslash")]
+    ContinuedComment,
+    #[error("systemd skips this line; remove `export`")]
+    Export,
+    #[error("{name} has no effect; write {intended}=VALUE")]
+    Misspelled { name: String, intended: String },
+    #[error("expected NAME=\"value\"")]
+    NoAssignment,
+    #[error("systemd adds this comment to the value; give it a line of its own")]
+    TrailingComment,
+    #[error("the closing quote is missing")]
+    UnclosedQuote,
+}
 
 /// Parses a file. `check_name` turns the text before a `=` into a name, or says what is wrong.
 fn parse(
     path: &Path,
-    check_name: impl Fn(&str) -> Result<String, String>,
+    check_name: impl Fn(&str) -> Result<String, LineError>,
 ) -> Result<Variables, Error> {
     let (text, mut variables) = (read(path)?, Variables::new());
     let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
         let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
-        let error = |reason: &str| Error(format!("{}:{number}: {reason}", path.display()));
+        let error = |reason: LineError| Error(format!("{}:{number}: {reason}", path.display()));
         let (line, later_lines) = rest.split_once(LINE_ENDS).unwrap_or((rest, ""));
         let content = line.trim_start_matches(BYTE_ORDER_MARK);
         if content.is_empty() || is_comment(content) {
             // Before version 254, systemd continues such a comment on the next line.
             let next_line = later_lines.lines().next().unwrap_or_default().trim();
             if line.ends_with('\\') && !next_line.is_empty() && !is_comment(next_line) {
-                return Err(error("systemd may skip the next line; remove the final backslash"));
+                return Err(error(LineError::ContinuedComment));
             }
             rest = later_lines;
         } else {
-            let (name, _) = line.split_once('=').ok_or_else(|| error(EXPECTED_ASSIGNMENT))?;
+            let (name, _) = line.split_once('=').ok_or_else(|| error(LineError::NoAssignment))?;
             rest = &rest[name.len() + 1..];
-            let name = check_name(name.trim_end_matches(BLANKS)).map_err(|why| error(&why))?;
+            let name = check_name(name.trim_end_matches(BLANKS)).map_err(error)?;
             variables.insert(name, take_value(&mut rest).map_err(error)?);
         }
         rest = rest.trim_ascii_start();
@@ -119,15 +136,14 @@ fn is_comment(line: &str) -> bool {
 
 /// Removes a value from the start of `text`. A value consists of any number of quoted parts, and
 /// then an unquoted part that extends to the end of the line.
-fn take_value(text: &mut &str) -> Result<String, &'static str> {
-    const UNCLOSED: &str = "the closing quote is missing";
+fn take_value(text: &mut &str) -> Result<String, LineError> {
     let mut value = String::new();
     while let Some(quote @ ('"' | '\'')) = text.trim_start_matches(BLANKS).chars().next() {
         let mut characters = text.trim_start_matches(BLANKS)[1..].chars();
         loop {
-            match characters.next().ok_or(UNCLOSED)? {
+            match characters.next().ok_or(LineError::UnclosedQuote)? {
                 character if character == quote => break,
-                '\\' if quote == '"' => match characters.next().ok_or(UNCLOSED)? {
+                '\\' if quote == '"' => match characters.next().ok_or(LineError::UnclosedQuote)? {
                     '\n' => {}
                     escaped if ESCAPED_CHARS.contains(&escaped) => value.push(escaped),
                     other => value.extend(['\\', other]),
@@ -141,9 +157,7 @@ fn take_value(text: &mut &str) -> Result<String, &'static str> {
     let (mut follows_blank, mut trimmed_len) = (text.starts_with(BLANKS), value.len());
     while let Some(character) = characters.next().filter(|next| !LINE_ENDS.contains(next)) {
         match character {
-            '#' if follows_blank => {
-                return Err("systemd adds this comment to the value; give it a line of its own");
-            }
+            '#' if follows_blank => return Err(LineError::TrailingComment),
             '\\' => value.extend(characters.next().filter(|next| !LINE_ENDS.contains(next))),
             _ => value.push(character),
         }

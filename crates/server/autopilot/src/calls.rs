@@ -25,7 +25,7 @@ use crate::pilot::{
     BackupSecrets, Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after,
 };
 use crate::{
-    consequences, drain, events, member_reports, revocation, rotation, settings, tokens, users,
+    consequences, drain, events, machines, member_reports, revocation, rotation, settings, users,
 };
 
 #[async_trait]
@@ -126,7 +126,7 @@ impl Autopilot for Pilot {
         let stored = message!(pb::Token { hash: pki::hash(&secret), expires: expires });
         let created = self.update_registry(|registry, members| {
             let ca_fingerprint = self.ca_state()?.fingerprint().map_err(Status::internal)?;
-            tokens::apply_removals(registry, members);
+            machines::apply_removals(registry, members);
             registry.tokens.push(stored.clone());
             check_registry_size(registry)?;
             let voters = members.current.values().filter(|member| !member.is_learner);

@@ -20,9 +20,9 @@ use tracing::{info, warn};
 
 use crate::enrolment::{self, EnrolmentError, EnrolmentOptions, cluster_cache};
 use crate::lineage::{self, Lineage};
-use crate::listener_rules::{record_own_key, update_lockout};
+use crate::listener_rules::record_own_key;
 use crate::pilot::{Pilot, profile, recorded_ca_state};
-use crate::{machines, settings, tokens};
+use crate::{first_token, lockout, machines, settings};
 
 /// The error message for a machine that cannot get the CA keys from any running machine.
 pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
@@ -57,7 +57,7 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             next_poll = Instant::now() + REVOCATION_POLL_INTERVAL;
         }
         if let Some(pilot) = pilot.filter(|_| with_leader.is_some() || must_poll) {
-            update_lockout(pilot, &directory).await;
+            lockout::update(pilot, &directory).await;
         }
         let has_wrong_keys = with_leader.is_some_and(|pilot| match pilot.is_voter() {
             true => pilot.complete_keyring().is_err(),
@@ -77,7 +77,7 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             if let Some(pilot) = with_leader {
                 machines::link_to_member(pilot, &directory.credential()?).await?;
                 record_ca_state(pilot).await?;
-                tokens::maintain_first(pilot, &directory).await?;
+                first_token::maintain(pilot, &directory).await?;
             }
             if must_poll || has_wrong_keys {
                 request_from_voters(&directory, config).await.map_err(|error| match error {

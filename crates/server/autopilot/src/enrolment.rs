@@ -41,7 +41,7 @@ use crate::peer_http::{
     CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json_response, read_request, to_json,
 };
 use crate::pilot::Pilot;
-use crate::{machines, reachability, settings, tokens};
+use crate::{first_token, machines, reachability, settings};
 
 const ADDRESS_PATH: &str = "/address";
 const CERTIFICATES_PATH: &str = "/certificates";
@@ -330,7 +330,7 @@ impl MachineIdentity {
         if self.has_followed_rotation(pilot)? {
             return Ok(());
         }
-        tokens::check(token_secret, registry, members).map_err(|_| {
+        machines::check_token(token_secret, registry, members).map_err(|_| {
             Status::unauthenticated(
                 "this machine has missed a CA rotation, or has lost its certificates; run `etcdd \
                  join` on it with a new token from `etcdctl token create`",
@@ -457,7 +457,7 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
             .issue(credential, &keys, &profile)
             .map_err(Status::invalid_argument)?;
         machines::register(registry, credential);
-        tokens::end_first(&pilot.machine_dir()?, registry, members);
+        first_token::end_if_complete(&pilot.machine_dir()?, registry, members);
         let hash = pki::hash(&credential.secret);
         let member_id =
             registry.machines.iter().find(|entry| entry.hash == hash).map(|entry| entry.member);

@@ -14,10 +14,11 @@
 //! | [`presence`] | discovers which machines have data, and adds empty ones as learners |
 //! | [`enrolment`] | issues certificates to machines that have a token or a credential |
 //! | [`certificates`], [`listener_rules`] | renew a machine's certificates, and apply revocations |
-//! | `tokens` | decides which join tokens are valid |
+//! | `first_token` | ends the join token from `etcdd init` once the voters have joined |
 //! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
 //! | [`reachability`] | lets peers probe a machine's new address before it moves |
 //! | `rotation`, `leaks` | rotate the CAs, after locking out lost machines and leaked keys |
+//! | `lockout` | stops serving after a CA rotation that this member has missed |
 //! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiry |
 //! | [`settings`], `consequences` | store the shared settings, and preview a change to them |
 //! | `member_reports` | queries all members for their settings and certificates |
@@ -63,9 +64,11 @@ mod drain;
 pub mod enrolment;
 mod events;
 mod expiry;
+mod first_token;
 mod leaks;
 pub mod lineage;
 pub mod listener_rules;
+mod lockout;
 pub mod machines;
 mod member_reports;
 mod peer_http;
@@ -75,7 +78,6 @@ pub mod reachability;
 mod revocation;
 mod rotation;
 pub mod settings;
-mod tokens;
 mod users;
 
 pub use drain::undo_own_drain;

@@ -5,15 +5,12 @@
 //! After `etcdctl upgrade finish`, the rules for peers also apply to outbound connections, because
 //! a connection in either direction lets a peer receive data and vote.
 
-use std::slice;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use pki::{MachineDir, bundle};
 use tls::RevocationRules;
-use tracing::{error, info};
 
-use crate::enrolment::find_cluster;
 use crate::pilot::{Pilot, recorded_ca_state};
 
 /// The maximum number of its own peer public keys that a member records. With the default
@@ -85,36 +82,6 @@ pub fn apply_revocations(pilot: &Pilot) {
     rules.admits_anonymous =
         pilot.config.cluster.client_cert_optional.then_some(has_auth && !is_locked_out);
     pilot.listeners.clients.set_rules(rules);
-}
-
-/// Stops serving while the cluster has retired the CA of this member's certificates. Such a member
-/// learns of no rotation or revocation, so the holder of an old key could read all its data.
-///
-/// The peers' certificates are from a CA that this machine does not know, so their word cannot be
-/// verified. The lockout therefore applies only without a leader, changes no file, and ends as soon
-/// as the responding peers no longer give a reason for it.
-pub(crate) async fn update_lockout(pilot: &Pilot, directory: &MachineDir) {
-    let mut is_locked_out = false;
-    if !pilot.has_leader() {
-        // `certificates::maintain` logs these errors.
-        let own_ca = directory.ca_state().and_then(|state| state.fingerprint());
-        let (Ok(own_ca), Ok(mut peers)) = (own_ca, directory.peers()) else { return };
-        peers.retain(|url| pilot.config.advertise_peer_urls.iter().all(|own| own != url));
-        let Ok((_, info)) = find_cluster(&peers, slice::from_ref(&own_ca)).await else { return };
-        is_locked_out = info.retired_fingerprints.contains(&own_ca);
-    }
-    if pilot.runtime.is_locked_out.swap(is_locked_out, Ordering::AcqRel) == is_locked_out {
-        return;
-    }
-    apply_revocations(pilot);
-    if is_locked_out {
-        error!(
-            "remedy" = "run `etcdd join` on this machine with a token from `etcdctl token create`",
-            "rejecting all connections, because a CA rotation has locked this member out"
-        );
-    } else {
-        info!("accepting connections again");
-    }
 }
 
 /// Records the public key of this member's peer certificate. When a CA rotation retires the old CA,

@@ -7,6 +7,8 @@
 //! The list of machines is in the registry, the autopilot's replicated state, which [`Pilot`] gives
 //! access to.
 
+use std::time::Duration;
+
 use pki::{CaState, MachineCredential, MachineDir};
 use proto::autopilotpb::{Machine, Registry};
 use state::{MemberChange, Members};
@@ -16,8 +18,7 @@ use units::NodeId;
 use upkeep::peer_rpc::PeerRequest;
 
 use crate::peer_http::to_json;
-use crate::pilot::Pilot;
-use crate::tokens;
+use crate::pilot::{Pilot, unix_time_after};
 
 /// Records a machine at its peer URL, and revokes any other machine at that URL. A known machine's
 /// URL is updated, because a restored registry can have an outdated one.
@@ -84,7 +85,7 @@ pub(crate) fn check_enrolment(
             let reason = format!("the credential is for another address, {}", known.peer_url);
             return Err(Status::invalid_argument(format!("{reason}; run `etcdd move --address`")));
         }
-        None => tokens::check(token_secret, registry, members)?,
+        None => check_token(token_secret, registry, members)?,
     }
     // Reject a URL that is in use only if its member is connected. A machine that has lost all its
     // files must be able to rejoin at the same address with a token.
@@ -133,7 +134,7 @@ pub(crate) async fn remove_replaced(
     if find(credential, &registry, &members)?.is_some() {
         return Ok(());
     }
-    tokens::check(token_secret, &registry, &members)?;
+    check_token(token_secret, &registry, &members)?;
     let responsive = pilot.query_all(PeerRequest::Version(())).await;
     for replaced in Vec::from_iter(with_same_name(name, peer_url, &registry, &members)) {
         let id = NodeId(replaced.member);
@@ -265,6 +266,31 @@ pub(crate) fn unknown_machine() -> Status {
         "the cluster does not know this machine: it must join again; `etcdctl token create` prints \
          a new token",
     )
+}
+
+/// Checks the secret of a join token.
+pub(crate) fn check_token(
+    secret: Option<&str>,
+    registry: &Registry,
+    members: &Members,
+) -> Result<(), Status> {
+    let hash = pki::hash(secret.ok_or_else(unknown_machine)?);
+    let mut registry = registry.clone();
+    apply_removals(&mut registry, members);
+    let reason = match registry.tokens.iter().find(|token| token.hash == hash) {
+        Some(token) if token.expires > unix_time_after(Duration::ZERO) => return Ok(()),
+        Some(_) => "the token has expired",
+        None => "the token is wrong, was revoked, or is used up",
+    };
+    Err(Status::unauthenticated(format!("{reason}; `etcdctl token create` prints a new token")))
+}
+
+/// Revokes the machines whose members an operator has removed, and the tokens with them. The leader
+/// does the same shortly after a removal. Until then, no old token may be accepted, and a new token
+/// must not be mistaken for an old one.
+pub(crate) fn apply_removals(registry: &mut Registry, members: &Members) {
+    let before = registry.clone();
+    registry.revoke_machines(|machine| !is_valid(machine, &before, members));
 }
 
 #[cfg(test)]

@@ -104,17 +104,7 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     if pilot.handle.peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty())) {
         warnings.push("the user's password still works; see `etcdctl user passwd`".to_owned());
     }
-    // A member applies all revocations before it builds its report, so an up-to-date report
-    // confirms that the member enforces this revocation.
-    for (member, report) in collect_reports(pilot).await {
-        if !report.is_ok_and(|it| !it.is_behind) {
-            // The warning means that the member applies the revocation once it has caught up.
-            let member = label(&member);
-            warnings.push(format!(
-                "member {member} has not confirmed this; it follows when it returns"
-            ));
-        }
-    }
+    warnings.extend(unconfirmed_warnings(pilot).await);
     let mut no_match_message = selector.explain_no_match(pilot);
     if let Some(Machine { name, .. }) = machine {
         no_match_message += &format!(
@@ -235,6 +225,15 @@ async fn collect_reports(pilot: &Pilot) -> MemberReports {
     } else {
         Vec::new()
     }
+}
+
+/// Returns a warning for each member that may not enforce a revocation yet. A member applies all
+/// revocations before it builds its report, so an up-to-date report is a confirmation.
+async fn unconfirmed_warnings(pilot: &Pilot) -> Vec<String> {
+    let reports = collect_reports(pilot).await.into_iter();
+    let unconfirmed = reports.filter(|(_, report)| !report.as_ref().is_ok_and(|it| !it.is_behind));
+    let note = "has not confirmed this; it follows when it returns";
+    unconfirmed.map(|(member, _)| format!("member {} {note}", label(&member))).collect()
 }
 
 /// Returns warnings about other certificates with which the affected users can still log in.

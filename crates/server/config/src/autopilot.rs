@@ -256,6 +256,7 @@ fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> 
     if settings.is_set_explicitly(RECIPIENTS_FLAG) && saves_plaintext(settings) {
         return Err(AutopilotFlagError::NoRecipients);
     }
+    check_ignored_recipients(settings)?;
     if is_set("journal") && (is_set("autopilot") || is_set("leader-priority")) {
         return Err(AutopilotFlagError::Journal);
     }
@@ -270,18 +271,15 @@ fn saves_plaintext(settings: &RawSettings) -> bool {
     !settings.text("backup-target").is_empty() && settings.text(RECIPIENTS_FLAG).is_empty()
 }
 
-/// Fails if backups would be plaintext, although one of the environment `variables` or an unknown
-/// key of the configuration file asks for encryption. etcd ignores such names, so other misspelled
+/// Fails if backups would be plaintext, although an environment variable or an unknown key
+/// of the configuration file asks for encryption. etcd ignores such names, so other misspelled
 /// settings do not keep a member from starting.
-pub(crate) fn check_ignored_recipients(
-    settings: &RawSettings,
-    variables: &[(String, String)],
-) -> Result<(), AutopilotFlagError> {
+fn check_ignored_recipients(settings: &RawSettings) -> Result<(), AutopilotFlagError> {
     let keys = settings.notices.iter().filter_map(|notice| match notice {
         StartupNotice::UnknownKey(key) => Some(key),
         _ => None,
     });
-    let names = variables.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name);
+    let names = settings.env_var_names.iter();
     match names.chain(keys).find(|name| flag_resembling(name) == Some(RECIPIENTS_FLAG)) {
         Some(name) if saves_plaintext(settings) => {
             Err(AutopilotFlagError::IgnoredRecipients(name.clone()))
@@ -303,7 +301,7 @@ fn peer_urls(settings: &RawSettings, flag: &str) -> Result<Vec<Url>, AutopilotFl
 
 #[cfg(test)]
 mod tests {
-    use crate::{Config, parse};
+    use crate::{Config, Invocation, parse};
 
     #[test]
     fn an_empty_list_of_recipients_is_rejected() {
@@ -316,7 +314,11 @@ mod tests {
     fn a_misspelled_variable_does_not_lead_to_plaintext_backups() {
         for name in ["ETCDD_BACKUP_ENCRYPT_TO", "etcd_backup_encrypt_to", "BACKUP_ENCRYPT_TO"] {
             let parse = |flags: &[&str]| {
-                parse(flags.iter().map(|flag| flag.to_string()), [(name.into(), "age1a".into())])
+                let variables = [(name.into(), "age1a".into())];
+                match parse(flags.iter().map(|flag| flag.to_string()), variables) {
+                    Ok(Invocation::Run(settings)) => Config::from_settings(&settings),
+                    other => panic!("{other:?}"),
+                }
             };
             let error = parse(&["--backup-target=/b"]).unwrap_err().to_string();
             assert!(error.starts_with(&format!("{name} has no effect")), "{error}");

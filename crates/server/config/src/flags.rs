@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use crate::secrets::{REDACTED, SECRET_FLAGS, redact_url_credentials};
 
 use crate::advertise::{host_name, local_addresses, reachable_urls, urls_like_bootstrap_members};
-use crate::autopilot::check_ignored_recipients;
 use crate::file::ConfigFile;
 use crate::gates::FeatureGates;
 use crate::legacy_flags::LegacyFlag;
@@ -48,6 +47,8 @@ pub struct RawSettings {
     /// The common names that are allowed in client certificates. Only a configuration file can set
     /// them.
     pub(crate) client_common_names: Vec<String>,
+    /// The names of all environment variables that have a value, with any prefix.
+    pub(crate) env_var_names: Vec<String>,
     /// Messages to log once logging is initialized.
     pub notices: Vec<StartupNotice>,
 }
@@ -166,7 +167,8 @@ pub fn parse(
             settings.apply_derived_defaults()?;
         }
     }
-    check_ignored_recipients(&settings, &environment).map_err(FlagParseError::invalid)?;
+    let with_values = environment.into_iter().filter(|(_, value)| !value.is_empty());
+    settings.env_var_names = with_values.map(|(name, _)| name).collect();
     settings.add_no_effect_notices();
     Ok(Invocation::Run(settings))
 }
@@ -191,6 +193,7 @@ impl RawSettings {
             raw_values: BTreeMap::new(),
             lists: BTreeMap::new(),
             client_common_names: Vec::new(),
+            env_var_names: Vec::new(),
             notices: Vec::new(),
         }
     }
