@@ -105,7 +105,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "blackbox",
         about: "the release build in real clusters",
         tools: "docs etcd-3.4.23 etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 openssl pgbouncer \
-            postgresql",
+            postgresql strace",
         steps: &[integration(
             "blackbox",
             Except(&[COMPONENTS, ECOSYSTEM, CHAOS, UPGRADES, RUNBOOKS]),
