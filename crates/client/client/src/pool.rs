@@ -290,7 +290,7 @@ fn new_member(
         // of them.
         .http2_max_local_error_reset_streams(None);
     let sockets = Arc::new(SocketCounters::default());
-    let timeout = unless_zero(options.connect_timeout);
+    let timeout = unless_zero(options.connect_timeout).unwrap_or(Duration::MAX);
     let preface_connector = PrefaceConnector { connector, timeout, sockets: Arc::clone(&sockets) };
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(preface_connector))
         .max_decoding_message_size(options.receive_bytes_max);

@@ -17,11 +17,9 @@ use bytes::{Buf, Bytes};
 use hyper_util::rt::TokioIo;
 use tls::{Connector, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::Instant;
+use tokio::time::timeout;
 use tonic::transport::Uri;
 use tower_service::Service;
-
-use crate::call::with_deadline;
 
 /// The client connection preface (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -58,8 +56,8 @@ impl SocketCounters {
 #[derive(Clone)]
 pub(crate) struct PrefaceConnector {
     pub(crate) connector: Connector,
-    /// How long to wait for the acknowledgement. `None` means no limit.
-    pub(crate) timeout: Option<Duration>,
+    /// How long to wait for the acknowledgement.
+    pub(crate) timeout: Duration,
     pub(crate) sockets: Arc<SocketCounters>,
 }
 
@@ -77,9 +75,8 @@ impl Service<Uri> for PrefaceConnector {
         let sockets = Arc::clone(&self.sockets);
         Box::pin(async move {
             let mut stream = connecting.await?.into_inner();
-            let deadline = ack_timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-            let result = with_deadline(deadline, exchange_settings(&mut stream)).await;
-            match result.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())) {
+            let result = timeout(ack_timeout, exchange_settings(&mut stream)).await;
+            match result.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
                 Ok(early_frames) => {
                     sockets.open.fetch_add(1, Ordering::Relaxed);
                     Ok(TokioIo::new(ConfirmedStream {
