@@ -201,24 +201,31 @@ fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
     cluster.members[0].wait_for_log(&["writes are stalled"]);
 }
 
+/// Makes a follower whose free space is below its margin catch up from members that run `sender`.
+fn check_small_snapshot(sender: &Server) {
+    harness::require_root();
+    let disk = Disk::new();
+    let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
+    cluster.members[2].data_dir = disk.data_dir();
+    cluster.members[..2].iter_mut().for_each(|member| member.replace_binary(sender));
+    cluster.start_all();
+    leave_behind(&mut cluster, 2, 0);
+    disk.fill_up_to(28 << 20);
+    cluster.members[2].start();
+    cluster.members[2].wait_for_log(&["disk space is low"]);
+    cluster.members[2].wait_for_log(&["applied snapshot"]);
+    cluster.terminate(1);
+    put(&cluster.members[0], "with two members");
+}
+
 #[test]
 fn a_follower_below_its_margin_takes_a_small_snapshot() {
-    harness::require_root();
-    // The current release sends files, and the older one sends records.
-    for sender in [Server::under_test(), &Server::of_release(Release::V0_1_4)] {
-        let disk = Disk::new();
-        let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
-        cluster.members[2].data_dir = disk.data_dir();
-        cluster.members[..2].iter_mut().for_each(|member| member.replace_binary(sender));
-        cluster.start_all();
-        leave_behind(&mut cluster, 2, 0);
-        disk.fill_up_to(28 << 20);
-        cluster.members[2].start();
-        cluster.members[2].wait_for_log(&["disk space is low"]);
-        cluster.members[2].wait_for_log(&["applied snapshot"]);
-        cluster.terminate(1);
-        put(&cluster.members[0], "with two members");
-    }
+    check_small_snapshot(Server::under_test());
+}
+
+#[test]
+fn a_follower_below_its_margin_takes_a_small_snapshot_of_records_from_release_0_1_4() {
+    check_small_snapshot(&Server::of_release(Release::V0_1_4));
 }
 
 /// A new leader sends the entries of earlier terms even to a follower whose disk is full.

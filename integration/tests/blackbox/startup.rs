@@ -284,23 +284,31 @@ fn addresses_in_use_are_refused() {
     println!("rejected: an address in use");
 }
 
+/// Starts a member on the data directory of the running cluster `old`, and then stops that.
+fn check_takeover(mut old: Cluster) {
+    let mut new = Cluster::prepare(Server::under_test(), 1, &[]);
+    let member = &mut new.members[0];
+    member.data_dir.clone_from(&old.members[0].data_dir);
+    member.spawn();
+    member.wait_for_log(&["is in use by another process; waiting"]);
+    assert!(member.terminate().success(), "a signal must end the wait");
+    member.spawn();
+    member.wait_for_log(&["is in use by another process; waiting"]);
+    put(&old.members[0], "last");
+    old.terminate(0);
+    member.wait_until_ready();
+    check_has_key(member, "last");
+}
+
 #[test]
 fn a_member_waits_for_its_data_directory_and_then_takes_over() {
-    let older = Cluster::start_server(&Server::of_release(Release::V0_1_4), 1, &[]);
-    for mut old in [Cluster::start(1), older, Cluster::start_genuine("3.7", 1, &[])] {
-        let mut new = Cluster::prepare(Server::under_test(), 1, &[]);
-        let member = &mut new.members[0];
-        member.data_dir.clone_from(&old.members[0].data_dir);
-        member.spawn();
-        member.wait_for_log(&["is in use by another process; waiting"]);
-        assert!(member.terminate().success(), "a signal must end the wait");
-        member.spawn();
-        member.wait_for_log(&["is in use by another process; waiting"]);
-        put(&old.members[0], "last");
-        old.terminate(0);
-        member.wait_until_ready();
-        check_has_key(member, "last");
-    }
+    check_takeover(Cluster::start(1));
+    check_takeover(Cluster::start_genuine("3.7", 1, &[]));
+}
+
+#[test]
+fn a_member_waits_for_a_data_directory_that_release_0_1_5_uses() {
+    check_takeover(Cluster::start_server(&Server::of_release(Release::V0_1_5), 1, &[]));
 }
 
 /// The calls of systemd's `@resources` and `@chown` groups. Hardened units for etcd forbid them,
