@@ -6,6 +6,17 @@ use tls::{Acceptor, Names, Rejected};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
+/// The address and TLS identity of the client on a connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientInfo {
+    /// The client's address, or `None` if it has connected to a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// The common name in the client's verified certificate, if the client has presented one.
+    pub certificate: Option<String>,
+    /// Whether the connection uses TLS.
+    pub is_secure: bool,
+}
+
 /// Performs TLS handshakes with clients or peers. Clones share the loaded certificates and keys.
 #[derive(Clone, Debug)]
 pub struct Handshaker {

@@ -48,9 +48,9 @@ mod time_slices;
 mod unread;
 mod workers;
 
-pub use handshake::Handshaker;
+pub use handshake::{ClientInfo, Handshaker};
 pub use serve::{
-    BoundSockets, ClientInfo, Keepalive, Listeners, Options, connections_max, for_all_clients,
+    BoundSockets, Keepalive, Listeners, Options, connections_max, for_all_clients,
     log_descriptors_reserved,
 };
 pub use socket::{BindError, BoundAddresses, IncomingTunnels, PortSharing, Tunnel};

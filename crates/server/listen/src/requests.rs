@@ -25,7 +25,7 @@ use hyper::{Request, Response, StatusCode, Version};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_service::Service;
 
-use crate::serve::ClientInfo;
+use crate::handshake::ClientInfo;
 use crate::unread::{RequestBody, UnreadTracker};
 
 /// The default for [`Options::requests_max`](crate::Options::requests_max). It allows several

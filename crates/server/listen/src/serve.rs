@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use budget::{Grant, Holder, Memory, Purpose, Reclaimer};
 use futures_util::FutureExt;
-use futures_util::future::{AbortHandle, Abortable};
+use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
 use hyper::body::Body;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -33,9 +33,9 @@ use crate::authority::{AuthorityFixer, HEADERS_BYTES_MAX};
 use crate::closing::{wait_for_eviction, with_graceful_shutdown};
 use crate::coalescing::{CoalescingSocket, POLL_READ_BYTES_MAX};
 use crate::escaping::TargetEscaper;
-use crate::handshake::Handshaker;
+use crate::handshake::{ClientInfo, Handshaker};
 use crate::head_timer::HeadTimer;
-use crate::requests::{LimitedService, REQUESTS_MAX, RequestLimiter};
+use crate::requests::{ConnectionLoad, LimitedService, REQUESTS_MAX, RequestLimiter};
 use crate::slots::{ConnectionSlots, SlotGuard};
 use crate::socket::{
     AnyListener, BindError, BoundAddress, BoundAddresses, ClientStream, IncomingTunnels,
@@ -105,17 +105,6 @@ pub struct Keepalive {
     pub interval: Duration,
     /// How long to wait for the acknowledgement before closing the connection.
     pub timeout: Duration,
-}
-
-/// The address and TLS identity of the client on a connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClientInfo {
-    /// The client's address, or `None` if it has connected to a Unix socket.
-    pub address: Option<SocketAddr>,
-    /// The common name in the client's verified certificate, if the client has presented one.
-    pub certificate: Option<String>,
-    /// Whether the connection uses TLS.
-    pub is_secure: bool,
 }
 
 /// The error type of a response body.
@@ -443,13 +432,7 @@ impl AcceptLoop {
             };
             let (load, runtime) = (self.limiter.new_connection(), worker.runtime.clone());
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
-            let (slot, abort) = match self.slots.as_ref().zip(holder.as_ref()) {
-                Some((slots, holder)) => match slots.admit(&load, holder) {
-                    Some((slot, abort)) => (Some(slot), abort),
-                    None => continue,
-                },
-                None => (None, AbortHandle::new_pair().1),
-            };
+            let Some((slot, abort)) = self.admit(&load, holder.as_ref()) else { continue };
             let tracker = holder.clone().map(|holder| {
                 UnreadTracker::new(holder, options.stream_window_bytes, options.streams_limit())
             });
@@ -488,6 +471,21 @@ impl AcceptLoop {
         }
         connections.shutdown().await;
         drop(workers);
+    }
+
+    /// Finds a place for a new connection, and returns it with the signal that aborts its task.
+    /// Returns `None` if there is no room.
+    fn admit(
+        &self,
+        load: &ConnectionLoad,
+        holder: Option<&Holder>,
+    ) -> Option<(Option<SlotGuard>, AbortRegistration)> {
+        match self.slots.as_ref().zip(holder) {
+            Some((slots, holder)) => {
+                slots.admit(load, holder).map(|(slot, abort)| (Some(slot), abort))
+            }
+            None => Some((None, AbortHandle::new_pair().1)),
+        }
     }
 
     /// Accepts the next connection and assigns it to a thread.

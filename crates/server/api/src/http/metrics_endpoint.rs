@@ -41,9 +41,9 @@ pub enum TenantMetrics {
     /// Users with the `root` role, or everyone while authentication is disabled.
     #[default]
     ForRoot,
-    /// Nobody.
+    /// No client.
     Hidden,
-    /// Everyone.
+    /// All clients.
     Public,
 }
 
