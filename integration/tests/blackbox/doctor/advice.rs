@@ -107,6 +107,7 @@ fn an_exceeded_prefix_quota_is_reported_even_with_hidden_tenant_metrics() {
     assert!(page.contains("etcdd_build_info") && !page.contains("/team/"), "{page}");
     etcdctl.wait_for_rejection(&["put", "/team/a", "1"], "quota of prefix");
     let report = Report::wait_for(&etcdctl, &[], &["requests-refused m0"]);
+    assert_eq!(report.finding("requests-refused")["severity"], "warning");
     run_in_shell(&report.command(
         "requests-refused",
         "quota set",

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use proto::autopilotpb::{BackupProblem, TimelineStatus};
+use proto::limitspb::PrefixQuota;
 use recovery::Timeline;
 
 use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
@@ -33,6 +34,8 @@ pub(super) struct Evidence {
     pub(super) pending_features: Result<Vec<String>, QueryError>,
     /// The IDs of the drained members, whose clients and leadership an operator has moved away.
     pub(super) drained: Result<Vec<u64>, QueryError>,
+    /// The prefix quotas with their usage. They are read only if one has rejected a write.
+    pub(super) quotas: Result<Vec<PrefixQuota>, QueryError>,
     /// The sizes of the top-level key prefixes, largest first.
     pub(super) prefixes: Result<Vec<PrefixSize>, QueryError>,
     /// The total size of all current keys and values, excluding older revisions.

@@ -12,6 +12,7 @@ use client::{Client, Error, Get, Reason};
 use futures_util::future::{join, join_all, join3, join4, join5};
 use go::format_size;
 use hyper::Uri;
+use proto::limitspb::PrefixQuota;
 use recovery::Timeline;
 use serde_json::Value;
 use tls::Expiry;
@@ -111,6 +112,7 @@ async fn collect_and_evaluate(
     ) = Box::pin(join4(second_sample, client_rates, calls, http_requests)).await;
     let evidence = Evidence {
         backup_problems: super::schedule::fetch_problems(&latest).await,
+        quotas: fetch_quotas(&latest, &reader).await,
         timeline: fetch_timeline(&latest, &reader, options).await,
         timelines: Some(timelines::reported_conflicts(&latest).await)
             .filter(|conflicts| !conflicts.is_empty())
@@ -322,6 +324,21 @@ async fn fetch_timeline(
     }
     let facts = client.backup_facts(Default::default()).await?;
     facts.timeline.parse::<Timeline>().map_err(QueryError::other)
+}
+
+/// Reads the prefix quotas, if one has rejected a write. With RBAC, the metrics lack their usage.
+async fn fetch_quotas(
+    sample: &ClusterSample,
+    client: &Client,
+) -> Result<Vec<PrefixQuota>, QueryError> {
+    let mut metrics = sample.member_metrics().map(|(_, metrics)| metrics);
+    if !metrics.any(|metrics| metrics.value("etcdd_quota_refusals_total") > Some(0.0)) {
+        return Ok(Vec::new());
+    }
+    if !sample.quorum.exists {
+        return Err(QueryError::NoQuorum);
+    }
+    Ok(client.limits().await?.quotas)
 }
 
 /// Returns the IDs of the drained members, whose clients an operator has moved away. The RPC waits

@@ -1,9 +1,10 @@
 //! Rules of `etcdctl doctor` for limits that reject client requests in an otherwise healthy
 //! cluster: prefix quotas, per-user rate limits and the memory limit.
 
+use proto::limitspb::PrefixQuota;
+
 use super::format::restart_command;
 use crate::doctor::evidence::Evidence;
-use crate::doctor::metrics::ScrapedMetrics;
 use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
 /// A prefix that uses at least this fraction of its quota is probably still rejecting writes.
@@ -56,7 +57,7 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
             for series in nonzero_series {
                 let (member_label, count, value) =
                     (member.label(), series.value, series.label(label_name));
-                is_ongoing |= label_name == "prefix" && is_quota_full(metrics, value);
+                is_ongoing |= label_name == "prefix" && has_full_quota(evidence, value);
                 let suffix = match value {
                     "" => String::new(),
                     value => format!(", for the {label_name} {value}"),
@@ -74,13 +75,17 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
     }
 }
 
-fn is_quota_full(metrics: &ScrapedMetrics, prefix: &str) -> bool {
-    ["bytes", "keys"].into_iter().any(|unit| {
-        let quota_metric = |kind: &str| {
-            metrics.value_with_label(&format!("etcdd_quota_{kind}_{unit}"), "prefix", prefix)
-        };
-        quota_metric("used")
-            .zip(quota_metric("limit"))
-            .is_some_and(|(used, limit)| used >= limit * FULL_RATIO)
-    })
+/// Returns whether the quota of `prefix` is nearly full. Metrics that hide the prefixes give an
+/// empty one, which stands for any quota.
+fn has_full_quota(evidence: &Evidence, prefix: &str) -> bool {
+    let is_full = |quota: &PrefixQuota| {
+        let usages = [(quota.bytes, quota.bytes_max), (quota.keys, quota.keys_max)];
+        usages
+            .iter()
+            .any(|(used, max)| max.is_some_and(|max| *used as f64 >= max as f64 * FULL_RATIO))
+    };
+    let is_named = |quota: &&PrefixQuota| {
+        prefix.is_empty() || quota.prefix.escape_ascii().to_string() == prefix
+    };
+    evidence.quotas.iter().flatten().filter(is_named).any(is_full)
 }

@@ -62,6 +62,7 @@ fn cluster(change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
         joinable_etcd_version: Ok(None),
         pending_features: Ok(Vec::new()),
         drained: Ok(Vec::new()),
+        quotas: Ok(Vec::new()),
         backup_problems: Vec::new(),
         prefixes: Ok(Vec::new()),
         live_bytes: None,
