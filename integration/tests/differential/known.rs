@@ -34,7 +34,7 @@ enum Workaround {
 }
 
 /// The differences between etcdd and etcd 3.7.
-pub(crate) const ETCDD_AND_3_7: [KnownDifference; 10] = [
+pub(crate) const ETCDD_AND_3_7: [KnownDifference; 12] = [
     KnownDifference {
         what: "how a long history is split into responses when a watcher catches up",
         reason: "etcd sends a thousand revisions per response, regardless of their size, and in \
@@ -128,6 +128,16 @@ pub(crate) const ETCDD_AND_3_7: [KnownDifference; 10] = [
         what: "permission for a range that ends before it begins",
         reason: "such a range is empty; etcd's decision depends on the shape of its tree of \
                  permissions, and etcdd needs permission for the first key",
+        workaround: Workaround::Avoid,
+    },
+    KnownDifference {
+        what: "a watcher whose user loses the permission",
+        reason: "etcd keeps sending it events; etcdd ends it",
+        workaround: Workaround::Avoid,
+    },
+    KnownDifference {
+        what: "a JWT from a later auth revision, in a call that is not a read",
+        reason: "etcd rejects such a token only for reads; etcdd rejects it for every call",
         workaround: Workaround::Avoid,
     },
 ];

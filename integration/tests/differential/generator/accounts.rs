@@ -177,6 +177,8 @@ impl Generator {
     }
 
     fn grant_permission(&mut self) {
+        // A grant replaces the type of an existing permission.
+        self.cancel_all_watchers();
         let (key, range_end) = self.pick(&PERMISSION_RANGES);
         let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
         let perm = Permission { perm_type: self.rng.i32(0..3), key, range_end };
@@ -186,6 +188,7 @@ impl Generator {
     }
 
     fn revoke_permission(&mut self) {
+        self.cancel_all_watchers();
         let (key, range_end) = self.pick(&PERMISSION_RANGES);
         let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
         let role = self.some_role();
@@ -199,11 +202,13 @@ impl Generator {
     }
 
     fn revoke_role(&mut self) {
+        self.cancel_all_watchers();
         let request = AuthUserRevokeRoleRequest { name: self.some_user(), role: self.some_role() };
         self.administer("Auth.UserRevokeRole", &request);
     }
 
     fn change_roles(&mut self) {
+        self.cancel_all_watchers();
         let name = self.some_role();
         if self.one_in(3) {
             self.administer("Auth.RoleDelete", &AuthRoleDeleteRequest { role: name });
@@ -213,6 +218,7 @@ impl Generator {
     }
 
     fn change_users(&mut self) {
+        self.cancel_all_watchers();
         let (name, password) = (self.some_user(), self.pick(&PASSWORDS).to_owned());
         match self.rng.u8(0..8) {
             0 | 1 => self.administer("Auth.UserDelete", &AuthUserDeleteRequest { name }),
@@ -245,6 +251,7 @@ impl Generator {
             }
             6 => self.plan("Auth.AuthStatus", &AuthStatusRequest::default()),
             _ => self.as_root(|this| {
+                this.cancel_all_watchers();
                 this.plan("Auth.AuthDisable", &AuthDisableRequest::default());
                 this.put();
                 this.send_as(Caller::Anonymous);

@@ -78,6 +78,14 @@ impl Generator {
         }
     }
 
+    /// Cancels all watchers, before a step that may take their permission away. Only etcdd would
+    /// end them then.
+    pub(super) fn cancel_all_watchers(&mut self) {
+        for (stream, watch_ids) in self.watchers.clone() {
+            watch_ids.into_iter().for_each(|watch_id| self.plan_cancellation(stream, watch_id));
+        }
+    }
+
     pub(super) fn observe_watch(&mut self, step: &Step, result: &StepResult) {
         let (Step::Watch { stream, .. } | Step::Settle { stream }) = step else {
             return;
@@ -93,11 +101,16 @@ impl Generator {
         }
     }
 
-    /// Cancels a watcher that may or may not exist. Its events are compared first, because events
-    /// that are still in flight may not arrive after the cancellation.
+    /// Cancels a watcher that may or may not exist.
     fn cancel(&mut self, stream: u8) {
         let known = self.watchers.get(&stream).cloned().unwrap_or_default();
         let watch_id = if known.is_empty() || self.one_in(6) { 77 } else { self.pick(&known) };
+        self.plan_cancellation(stream, watch_id);
+    }
+
+    /// Compares a watcher's events, and then cancels it. Events that are still in flight may not
+    /// arrive after the cancellation.
+    fn plan_cancellation(&mut self, stream: u8, watch_id: i64) {
         self.planned.push_back(Step::Settle { stream });
         self.plan_watch_request(
             stream,
