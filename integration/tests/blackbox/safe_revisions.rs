@@ -25,8 +25,8 @@ fn check_cache_is_dropped(etcdctl: &Etcdctl, seen: i64) {
     assert!(error.expect_err("the watch ends").contains("required revision has been compacted"));
 }
 
-/// Returns a stopped cluster of three whose first member lacks the last two writes, and the revision
-/// of the last one.
+/// Returns a stopped cluster of three whose first member lacks the last two writes, and the
+/// revision of the last one.
 fn cluster_with_lagging_survivor() -> (Cluster, i64) {
     let mut cluster = Cluster::start_with(3, &["--strict-reconfig-check=false"]);
     wait_for_timeline(&mut cluster);

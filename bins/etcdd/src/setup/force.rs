@@ -102,6 +102,15 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
              such data will set it aside; stop them if they may have newer writes"
         );
     }
+    print_consequences(&pilot);
+    member.stop().await.map_err(|error| error.to_string())?;
+    print_line(
+        "This member is the only voter. The others join when their data directories are empty.",
+    )
+}
+
+/// Tells the operator what the forced start has changed besides the membership.
+fn print_consequences(pilot: &Pilot) {
     eprintln!(
         "If this member has missed a CA rotation, the old CAs and backup keys are in use again; \
          repeat that rotation with the same flags."
@@ -114,8 +123,4 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         ),
         None => eprintln!("The revision was raised, and the key history was discarded."),
     }
-    member.stop().await.map_err(|error| error.to_string())?;
-    print_line(
-        "This member is the only voter. The others join when their data directories are empty.",
-    )
 }

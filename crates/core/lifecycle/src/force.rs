@@ -112,7 +112,8 @@ pub enum ForceTiming {
     Never,
     /// Before the member runs, unless it has no data.
     Immediately,
-    /// If there is exactly one other voter, and it does not respond within [`REPEATED_FLAG_TIMEOUT`].
+    /// If there is exactly one other voter, and it does not respond within
+    /// [`REPEATED_FLAG_TIMEOUT`].
     IfAlone,
 }
 
@@ -247,8 +248,8 @@ impl RecoveryInputs {
         warn!(
             "override" = override_flag,
             "the previous start had --force-new-cluster too, so it acts only if this member has \
-             exactly one other voter, which does not respond within {} seconds; remove the flag, or add the \
-             override to remove all other members at once",
+             exactly one other voter, which does not respond within {} seconds; remove the flag, \
+             or add the override to remove all other members at once",
             REPEATED_FLAG_TIMEOUT.as_secs()
         );
         Ok((ForceTiming::IfAlone, last_start.clone()))

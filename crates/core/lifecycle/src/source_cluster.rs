@@ -17,8 +17,6 @@ use recovery::{Timeline, TimelineId};
 use serde::{Deserialize, Serialize};
 use state::{Member, Members};
 
-use crate::fencing::TimelineReport;
-
 /// How long the voters have to respond. If they are lost, this delays the recovery.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -37,8 +35,10 @@ pub struct SourceCluster {
 pub struct SourceResponse {
     /// The peer URL that was asked.
     pub url: String,
-    /// The voter's timeline, and whether it has a leader.
-    pub report: TimelineReport,
+    /// The voter's timeline.
+    pub timeline: Timeline,
+    /// Whether the voter is the leader, or is connected to its leader.
+    pub has_leader: bool,
     /// The voter's member list.
     pub members: Vec<Member>,
 }
@@ -67,10 +67,11 @@ impl SourceCluster {
         let is_own_voter = |member: &Member| {
             !member.is_learner && member.peer_urls.iter().any(|url| own_urls.contains(&&**url))
         };
-        let blocker = responses.iter().find(|SourceResponse { report, members, .. }| {
-            report.timeline.id == Some(self.timeline)
-                && (self.was_working || report.has_leader && members.iter().any(is_own_voter))
-        })?;
+        let blocker =
+            responses.iter().find(|SourceResponse { timeline, has_leader, members, .. }| {
+                timeline.id == Some(self.timeline)
+                    && (self.was_working || *has_leader && members.iter().any(is_own_voter))
+            })?;
         self.was_working = true;
         Some(&blocker.url)
     }
@@ -89,18 +90,14 @@ mod tests {
 
     /// Builds a response whose member list has the restored member if `is_learner` is set.
     fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> [SourceResponse; 1] {
-        let report = TimelineReport {
-            timeline: timeline.parse().unwrap(),
-            has_leader,
-            ..Default::default()
-        };
         let own = |is_learner| {
             let (peer_urls, name, client_urls) = (vec!["own".into()], String::new(), Vec::new());
             Member { id: 1, peer_urls, is_learner, name, client_urls }
         };
         [SourceResponse {
             url: "other".into(),
-            report,
+            timeline: timeline.parse().unwrap(),
+            has_leader,
             members: Vec::from_iter(is_learner.map(own)),
         }]
     }

@@ -13,7 +13,7 @@
 //! | [`ledger`] | which backups a cluster has written itself | `state`, `backup` |
 //! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
 //! | [`retention`] | what has expired, and which backup matches a time | `backup`, `autopilot` |
-//! | [`safe_revision`] | at which revision a recovered cluster continues | `host`, `backup`, `datadir` |
+//! | [`safe_revision`] | which revision follows a recovery | `host`, `backup`, `datadir` |
 //! | [`scrub`] | which backup is verified next | `autopilot` |
 //! | [`times`] | which revision matches a time | `member`, `backup`, `etcdctl` |
 //!

@@ -2,8 +2,8 @@
 //!
 //! A recovery can lose the newest writes. If the cluster then used their revisions again, a client
 //! with a cache, such as kube-apiserver, would keep the lost keys and miss the new ones. A *safe
-//! revision* is above any that a client has seen. The recovered cluster marks it as compacted, which
-//! ends all watches, so that clients read again.
+//! revision* is above any that a client has seen. The recovered cluster marks it as compacted,
+//! which ends all watches, so that clients read again.
 //!
 //! All members of a restored cluster must start at the same revision. So the command that writes a
 //! snapshot file chooses the safe revision, and stores it in [`BUCKET`].

@@ -36,7 +36,7 @@ use units::{NodeId, Revision};
 
 pub use self::loading::{
     CompactionRevisions, DatabaseFile, bump_revision, compare, compare_mixed, load, load_limits,
-    revision, set_members, set_timeline,
+    set_members, set_timeline, stored_revision,
 };
 pub use self::open::{MixedClusterState, dump_for_etcd, stream_from_etcd, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};

@@ -36,6 +36,7 @@ use tracing::warn;
 use self::early_peer_port::EarlyPeerPort;
 use self::etcd_conversion::InPlaceConversion;
 use self::files::StartupStorage;
+use self::recovery_effects::{ask_source_cluster, check_quorum_lost, find_timelines};
 pub(crate) use self::running::RunningMember;
 use crate::context::{MemberContext, run_blocking};
 use crate::failure::{MemberExit, MemberFailure};
@@ -191,13 +192,9 @@ impl StartupDriver<'_> {
                     peer_client::probe_members_to_join(members, cluster, ctx.dialer()).await;
                 return Ok(Event::Probed(probed));
             }
-            Effect::FindTimelines(urls) => {
-                return Ok(recovery_effects::find_timelines(ctx, urls).await?);
-            }
-            Effect::AskSourceCluster(urls) => {
-                return Ok(recovery_effects::ask_source_cluster(ctx, urls).await);
-            }
-            Effect::CheckQuorumLost => return Ok(recovery_effects::check_quorum_lost(ctx).await),
+            Effect::FindTimelines(urls) => return Ok(find_timelines(ctx, urls).await?),
+            Effect::AskSourceCluster(urls) => return Ok(ask_source_cluster(ctx, urls).await),
+            Effect::CheckQuorumLost => return Ok(check_quorum_lost(ctx).await),
             Effect::LogForce(old_commit) => {
                 log_lines::forced_new_cluster(&self.running().handle, old_commit)
             }

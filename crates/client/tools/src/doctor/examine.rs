@@ -110,13 +110,12 @@ async fn collect_and_evaluate(
         (linearizable_read, auth_enabled, joinable_etcd_version, pending_features, drained),
         (flags, certificates, observed_conflicts),
     ) = Box::pin(join4(second_sample, client_rates, calls, http_requests)).await;
+    let conflicts = timelines::reported_conflicts(&latest).await;
     let evidence = Evidence {
         backup_problems: super::schedule::fetch_problems(&latest).await,
         quotas: fetch_quotas(&latest, &reader).await,
         timeline: fetch_timeline(&latest, &reader, options).await,
-        timelines: Some(timelines::reported_conflicts(&latest).await)
-            .filter(|conflicts| !conflicts.is_empty())
-            .unwrap_or(observed_conflicts),
+        timelines: if conflicts.is_empty() { observed_conflicts } else { conflicts },
         first_sample,
         latest,
         linearizable_read,

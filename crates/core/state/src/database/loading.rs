@@ -294,7 +294,7 @@ pub fn set_members(
 /// # Errors
 ///
 /// Fails if the storage engine does.
-pub fn revision(backend: &dyn Backend) -> Result<Revision, Fault> {
+pub fn stored_revision(backend: &dyn Backend) -> Result<Revision, Fault> {
     Ok(Snapshot::open(backend.view())?.revision())
 }
 

@@ -317,7 +317,8 @@ pub(super) fn bootstrap_state(
     let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
-    let (revision, mut parent) = (database::revision(&**backend)?.0, file.file().timeline()?);
+    let (revision, mut parent) =
+        (database::stored_revision(&**backend)?.0, file.file().timeline()?);
     let recorded = if bump.is_none() { file.file().safe_revision()? } else { None };
     let mut bump = bump.unwrap_or(0);
     if let Some(recorded) = recorded.filter(|recorded| recorded.applies_to(revision)) {
