@@ -57,20 +57,25 @@ fn check_calls(etcdctl: &Etcdctl, prefix: &str) {
     }
 }
 
-/// Watches the key `before`, and compacts the history after its only event.
-fn watch_quiet_key(cluster: &Cluster, clients: &[Etcdctl]) -> Vec<Process> {
+/// Watches the key `before`, and compacts the history after its only event through `writer`.
+fn watch_quiet_key(writer: &Etcdctl, clients: &[Etcdctl]) -> Vec<Process> {
     let watchers =
         Vec::from_iter(clients.iter().map(|it| it.spawn(&["watch", "before", "--rev=1"])));
     for watcher in &watchers {
         watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     }
-    compact_other_keys(cluster);
+    compact_other_keys(writer);
     watchers
 }
 
-fn compact_other_keys(cluster: &Cluster) {
-    (0..3).for_each(|_| put(&cluster.members[0], "other"));
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+fn first_member_client(cluster: &Cluster) -> Etcdctl {
+    cluster.own_etcdctl().to(&cluster.endpoints()[..1])
+}
+
+fn compact_other_keys(etcdctl: &Etcdctl) {
+    for _ in 0..3 {
+        eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "other", "1"]));
+    }
     let revision = etcdctl.json(&["get", "other"])["header"]["revision"].to_string();
     etcdctl.run(&["compact", "--physical", &revision]);
 }
@@ -88,9 +93,9 @@ fn check_watchers(writer: &Member, watchers: &[Process], value: &str) {
 fn a_stalled_member_keeps_the_streams_of_a_go_client() {
     let (cluster, stall) = cluster_with_fault("FAULT_STALL_BY", &["--bcrypt-cost=4"]);
     let mut etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).with_long_timeout();
-    let watchers = watch_quiet_key(&cluster, std::slice::from_ref(&etcdctl));
     gateway::log_in(&cluster.endpoints()[0]);
     etcdctl.flags.push("--user=root:r".to_owned());
+    let watchers = watch_quiet_key(&etcdctl, std::slice::from_ref(&etcdctl));
     let granted = etcdctl.run(&["lease", "grant", "9"]);
     let holder = etcdctl.spawn(&["lease", "keep-alive", granted.split(' ').nth(1).expect("an ID")]);
     holder.wait_for_line("keepalived", WAIT_MAX).expect("the lease is renewed");
@@ -143,7 +148,7 @@ fn a_drained_member_rejects_no_request() {
     let mut cluster = Cluster::start(3);
     put(&cluster.members[0], "before");
     let clients = [cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]), cluster.own_etcdctl()];
-    let watchers = watch_quiet_key(&cluster, &clients);
+    let watchers = watch_quiet_key(&first_member_client(&cluster), &clients);
     let drain = ["member", "drain", &cluster.members[0].name];
     eventually(WAIT_MAX, "the drain", || clients[1].try_run(&drain));
     wait_for_health(&cluster.members[0], NOT_SERVING);
@@ -163,12 +168,13 @@ fn our_client_and_proxy_resume_quiet_watchers_after_a_compaction() {
     let (mut cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
     let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
     let behind_proxy = cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url));
-    let watchers = watch_quiet_key(&cluster, &[cluster.own_etcdctl(), behind_proxy]);
+    let watchers =
+        watch_quiet_key(&first_member_client(&cluster), &[cluster.own_etcdctl(), behind_proxy]);
     fs::write(&cut, "").expect("the folder is writable");
     check_watchers(&cluster.members[1], &watchers, "after the partition");
     fs::remove_file(&cut).expect("the file exists");
     for position in [1, 2] {
-        compact_other_keys(&cluster);
+        compact_other_keys(&first_member_client(&cluster));
         cluster.make_leader(0);
         cluster.check_same_data();
         cluster.members[position].restart();

@@ -209,11 +209,7 @@ fn a_second_server_cannot_use_a_locked_data_dir() {
             !text.contains("ready to serve client requests"),
             "two servers use one folder:\n{text}"
         );
-        if has_exited || text.contains("flocked") || text.contains("lock") {
-            Ok(())
-        } else {
-            Err(text)
-        }
+        if has_exited || text.contains("by another process") { Ok(()) } else { Err(text) }
     });
     if second.members[0].process().has_exited() {
         assert!(!second.members[0].wait_for_exit().success());

@@ -61,7 +61,7 @@ fn a_backup_is_restored_as_another_cluster_in_the_same_database() {
         assert_eq!(ctl.json(&["backup", "verify", &target])["hash_compared"], true);
 
         ctl.run(&["backup", "restore", &target, &file.to_string_lossy()]);
-        succeed(&mut restore_command(&file, &database, "copy"));
+        succeed(restore_command(&file, &database, "copy").arg("--bump-revision=0"));
         let copy = Cluster::start_journaled(&database.url(), 1, &["--journal-cluster=copy"]);
         assert_eq!(state(&copy.own_etcdctl()), state(&ctl));
     });
