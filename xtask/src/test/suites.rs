@@ -75,8 +75,8 @@ const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic",
 const CI_BLACKBOX: &[&str] =
     &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_5"];
 
-/// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
-const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
+/// Tests that need PostgreSQL, etcd 3.6 or release 0.1.4, which CI does not install or build.
+const NOT_IN_CI: &[&str] = &["a_journal", "a_plan_of_release", "an_open_cluster", "equal_states"];
 
 /// Conformance tests that need a server with planted bugs.
 const PLANTED: &[&str] = &["a_planted_bug"];
