@@ -313,7 +313,7 @@ impl Disk {
     }
 
     /// Fills the disk until only `left_bytes` are free.
-    fn fill_up_to(&self, left_bytes: u64) {
+    pub(crate) fn fill_up_to(&self, left_bytes: u64) {
         const STEP_BYTES: u64 = 8 << 20;
         let file = File::options().create(true).append(true).open(self.filler());
         let file = file.expect("the filler's inode");

@@ -40,17 +40,16 @@ fn startup_removes_only_the_temporary_files_of_a_backup_even_without_a_quorum() 
 
 #[test]
 fn an_encrypted_backup_spills_only_into_a_private_directory() {
-    let (disk, [spill, target]) = (Disk::of_size("96m"), [(); 2].map(|()| TempDir::new().unwrap()));
+    let (disk, [spill, target]) = (Disk::new(), [(); 2].map(|()| TempDir::new().unwrap()));
     let set_mode = |mode| fs::set_permissions(&spill, fs::Permissions::from_mode(mode)).unwrap();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     let wal_dir = format!("--wal-dir={}", cluster.path().join("wal").display());
     cluster.members[0].data_dir = disk.path().join("data");
     cluster.members[0].add_flag(wal_dir);
     cluster.start_all();
-    let etcdctl = cluster.own_etcdctl().with_long_timeout();
-    for _ in 0..80 {
-        etcdctl.run_with_input(&["put", "key"], &"x".repeat(1 << 20));
-    }
+    put(&cluster.members[0], "key");
+    // This is less than the margin that a backup must leave.
+    disk.fill_up_to(28 << 20);
     // The mode of an `emptyDir` volume.
     set_mode(0o777);
     let member = &mut cluster.members[0];
