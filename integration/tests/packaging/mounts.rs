@@ -10,7 +10,7 @@ const UNIT: &str = include_str!("../../../packaging/etcdd.service");
 
 #[test]
 fn the_unit_does_not_start_an_empty_member_on_a_bare_mount_point() {
-    let directory = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     let [disk, table] = ["disk", "fstab"].map(|name| directory.path().join(name));
     let rows = ["/", "/dev", &disk.display().to_string()]
         .map(|point| format!("LABEL=data {point} ext4 nofail 0 0\n"));

@@ -69,7 +69,7 @@ fn a_trusted_issuer_needs_a_trust_bundle_unless_it_is_a_root() {
 /// Another pod template would restart all members, and Kubernetes rejects another volume template.
 #[test]
 fn the_statefulset_has_the_spec_of_the_last_release() {
-    let directory = TempDir::new().expect("a temporary folder");
+    let directory = TempDir::new().expect("a temporary directory");
     let old_chart = directory.path().join("old.tgz");
     export_chart(Release::V0_1_5.commit(), &old_chart);
     let spec = |objects: Result<String, String>| {

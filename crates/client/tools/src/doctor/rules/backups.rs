@@ -113,7 +113,7 @@ fn unscheduled_finding(latest: &ClusterSample) -> Finding {
     let advice = "schedule backups to a bucket, or to a directory that all members mount; if your \
         own job saves them, pass its target to doctor as --backup";
     Finding::new(Check::BackupUnscheduled, Severity::Warning, "no backups are scheduled")
-        .with_evidence(["no member that answers has a backup target".to_owned()])
+        .with_evidence(["no member that responds has a backup target".to_owned()])
         .with_advice(advice, reconfigure_command(latest, "--backup-target=TARGET"))
 }
 
