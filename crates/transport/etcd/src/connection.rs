@@ -8,7 +8,7 @@ use axum::http::request::Builder;
 use axum::http::{Response, StatusCode, Uri, header};
 use bytes::Bytes;
 use links::LinkError;
-use tls::{ConnectError, ConnectErrorKind, Connector, Settings, http1, innermost};
+use tls::{ConnectError, ConnectErrorKind, Connector, Revocations, Settings, http1, innermost};
 use tower_service::Service;
 use urls::{EndpointTarget, Url};
 
@@ -29,6 +29,7 @@ pub(crate) fn connector(
         .with_connect_timeout(timeout)
         .with_local_address(local_address)
         .with_peer_proxy()
+        .with_revocations(Some(&Revocations::default()))
 }
 
 /// Why a connection could not be opened.

@@ -117,6 +117,19 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
 }
 
 #[test]
+fn a_stream_ends_when_the_ca_file_no_longer_has_the_peers_ca() {
+    let (runtime, temp_dir) = (runtime(), TempDir::new().unwrap());
+    let security = tls_settings(&temp_dir);
+    let [one, two] = pair(&runtime, &security);
+    one.etcd.set_peers(&[Peer { id: NodeId(2), urls: Vec::new() }]);
+    two.etcd.set_etcd_peers(&[NodeId(1)]);
+    until("the streams are open", || two.etcd.connected(NodeId(1)).is_some());
+    let ca_file = security.trusted.expect("the settings have a CA");
+    std::fs::write(ca_file, Authority::new("another authority").certificate()).unwrap();
+    until("the streams have ended", || two.etcd.connected(NodeId(1)).is_none());
+}
+
+#[test]
 fn streams_carry_messages_until_the_cluster_becomes_etcdd_only() {
     let runtime = runtime();
     let [one, two] = pair(&runtime, &Settings::default());
