@@ -59,16 +59,21 @@ impl RecoveryFiles {
     /// Removes a damaged timeline record, unless the member is fenced. A running member rebuilds
     /// the record from its engine and its peers. Returns whether the file was removed.
     ///
+    /// If an intact record has a fence, this also adds the `fenced` file where it is missing.
+    ///
     /// # Errors
     ///
     /// Fails on an I/O error.
     pub fn discard_damaged_timeline(&self) -> Result<bool, Error> {
         let Some(bytes) = self.read(TIMELINE_FILE)? else { return Ok(false) };
-        let is_damaged = serde_json::from_slice::<TimelineRecord>(&bytes).is_err();
-        if !is_damaged || self.member.join(FENCED_FILE).exists() {
-            return Ok(false);
+        let is_marked = self.member.join(FENCED_FILE).exists();
+        match serde_json::from_slice::<TimelineRecord>(&bytes) {
+            Ok(record) if record.fence().is_some() && !is_marked => {
+                self.write(FENCED_FILE, Some("")).map(|()| false)
+            }
+            Err(_) if !is_marked => self.write(TIMELINE_FILE, None).map(|()| true),
+            _ => Ok(false),
         }
-        self.write(TIMELINE_FILE, None).map(|()| true)
     }
 
     /// Stores the timeline record. A blank record removes the file.

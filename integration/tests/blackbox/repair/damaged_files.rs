@@ -97,6 +97,11 @@ fn damaged_records_are_rebuilt_unless_the_member_is_fenced() {
     force_new_cluster(&mut cluster.members[0]);
     cluster.members[1].wait_for_log(&[FENCED]);
     cluster.members[0].kill();
-    damage(&mut cluster.members[1]);
-    cluster.members[1].fail_to_start(&["timeline.json is damaged"]);
+    let member = &mut cluster.members[1];
+    member.kill();
+    // A start adds the marker to a fence that was stored without one.
+    fs::remove_file(member.data_dir.join("member/fenced")).expect("it exists");
+    member.fail_to_start(&[FENCED]);
+    damage(member);
+    member.fail_to_start(&["timeline.json is damaged"]);
 }
