@@ -163,6 +163,26 @@ fn a_member_can_be_fenced_and_unfenced_on_a_full_disk() {
 }
 
 #[test]
+fn a_forced_member_serves_if_there_is_no_space_for_its_history() {
+    harness::require_root();
+    let disk = Disk::of_size("1g");
+    let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
+    cluster.members[0].data_dir = disk.data_dir();
+    cluster.start_all();
+    let mut client = cluster.client();
+    for _ in 0..100 {
+        client.put("key", &"v".repeat(1 << 20)).expect("there is enough space");
+    }
+    let member = &mut cluster.members[0];
+    member.terminate();
+    disk.fill_up_to(250 << 20);
+    member.add_flag("--force-new-cluster-on=m0".into());
+    member.start();
+    member.wait_for_log(&["discarding the key history"]);
+    put(member, "later");
+}
+
+#[test]
 fn a_follower_restarted_on_a_full_disk_reports_it_and_waits_for_free_space() {
     harness::require_root();
     let disk = Disk::new();

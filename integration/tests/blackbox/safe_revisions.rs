@@ -69,14 +69,25 @@ fn a_forced_member_raises_the_revision_saves_its_history_and_fences_the_others()
 }
 
 #[test]
-fn a_forced_member_serves_even_if_its_history_cannot_be_saved() {
+fn a_forced_start_compacts_nothing_after_an_io_error_and_can_be_repeated() {
     let (mut cluster, seen) = cluster_with_lagging_survivor();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     let member = &mut cluster.members[0];
-    std::fs::create_dir(member.data_dir.join("member/before-force.db.tmp")).unwrap();
+    let obstacle = member.data_dir.join("member/before-force.db.tmp");
+    std::fs::create_dir(&obstacle).unwrap();
+    member.add_flag(FORCE_FIRST.into());
+    member.fail_to_start(&["saving the key history", "before-force.db.tmp"]);
+    member.remove_flags(FORCE_FIRST);
+    member.fail_to_start(&["was interrupted"]);
+
+    std::fs::remove_dir(&obstacle).unwrap();
     member.add_flag(FORCE_FIRST.into());
     member.start();
-    member.wait_for_log(&["discarding the key history"]);
-    check_cache_is_dropped(&cluster.own_etcdctl().to(&cluster.endpoints()[..1]), seen);
+    check_cache_is_dropped(&etcdctl, seen);
+    let history = member.data_dir.join("member/before-force.db");
+    let history = history.to_str().expect("the path is text");
+    etcdctl.run(&["rollback", "/", "--rev=2", "--from-snapshot", history, "--yes"]);
+    assert_eq!(etcdctl.run(&["get", "/kept"]), "/kept\nfirst\n");
 }
 
 #[test]

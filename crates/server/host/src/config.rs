@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::Fault;
 use budget::Memory;
 use node::TrimPolicy;
 use pipeline::Inline;
@@ -23,9 +24,11 @@ pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
 /// earlier ones.
 #[derive(Clone)]
 pub struct RevisionRaise {
-    /// Receives the last state that still has the history.
-    pub save_history: Arc<dyn Fn(&Published) + Send + Sync>,
+    /// Receives the last state that still has the history. An error stops the start.
+    pub save_history: Arc<SaveHistory>,
 }
+
+type SaveHistory = dyn Fn(&Published) -> Result<(), Fault> + Send + Sync;
 
 impl fmt::Debug for RevisionRaise {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -479,20 +479,24 @@ impl MemberContext {
     }
 
     /// Returns how a forced start raises the revision, if it does. A full disk must not prevent a
-    /// recovery, so it continues if the history cannot be saved.
+    /// recovery, so it continues if there is no space for the history.
     fn revision_raise(&self) -> Option<RevisionRaise> {
         let data_dir = self.config.data_dir.clone();
-        let save_history =
-            Arc::new(move |state: &Published| match save_history(&data_dir, state) {
-                Ok(path) => info!(
+        let save_history = Arc::new(move |state: &Published| {
+            let saved = save_history(&data_dir, state).map_err(|error| Fault::Io {
+                doing: "saving the key history before the forced start compacts it".into(),
+                error: error.to_string(),
+            })?;
+            match saved {
+                Some(path) => info!(
                     "path" = %path.display(),
                     "saved the key history for `etcdctl rollback --from-snapshot`; delete the file \
                      when you no longer need it"
                 ),
-                Err(error) => {
-                    warn!("error" = %error, "discarding the key history without saving it")
-                }
-            });
+                None => warn!("discarding the key history, because the disk has no space for it"),
+            }
+            Ok(())
+        });
         self.config.cluster.force_raises_revision().then_some(RevisionRaise { save_history })
     }
 

@@ -22,28 +22,26 @@ pub fn history_file(data_dir: &Path) -> PathBuf {
     data_dir.join("member/before-force.db")
 }
 
-/// Replaces the [`history_file`] with a snapshot of `published`, and returns its path.
+/// Replaces the [`history_file`] with a snapshot of `published`, and returns its path. Returns
+/// `None` if the disk has too little space.
 ///
 /// # Errors
 ///
-/// Fails if the disk has too little space, or on an I/O error. Neither a partial file nor the
-/// earlier one is left then.
-pub fn save_history(data_dir: &Path, published: &Published) -> Result<PathBuf, Error> {
+/// Fails on an I/O error. Neither a partial file nor the earlier one is left then.
+pub fn save_history(data_dir: &Path, published: &Published) -> Result<Option<PathBuf>, Error> {
     let (member, file) = (data_dir.join("member"), history_file(data_dir));
     let draft = file.with_added_extension("tmp");
     remove(&file).and_then(|()| remove(&draft))?;
     let disk = rustix::fs::statvfs(&member);
     let disk = disk.map_err(|error| io_error("measuring", &member, &error.into()))?;
-    let (free, needed) =
-        (disk.f_bavail.saturating_mul(disk.f_frsize), FREE_SPACE_FACTOR * published.size());
-    if free < needed {
-        return Err(Error::DataDir(format!("the disk has {free} free bytes, and needs {needed}")));
+    if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_SPACE_FACTOR * published.size() {
+        return Ok(None);
     }
     let saved = database::dump(&draft, published, None, &mut |_| {})
         .and_then(|_| finish_file(&draft, &file))
         .and_then(|()| sync_dir(&member));
     saved.or_else(|error| remove(&draft).and(Err(error)))?;
-    Ok(file)
+    Ok(Some(file))
 }
 
 fn remove(path: &Path) -> Result<(), Error> {

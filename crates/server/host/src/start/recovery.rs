@@ -96,7 +96,7 @@ pub(crate) fn raise_revision(
     let revision = published.snapshot.revision();
     // If an interrupted start has raised the revision, it has also saved the history.
     if published.snapshot.compacted() < revision {
-        (raise.save_history)(published);
+        (raise.save_history)(published)?;
     }
     let marker = marker(published);
     opened_log.log.install(&marker)?;
