@@ -45,6 +45,7 @@ mod address;
 pub mod authority;
 mod connect_error;
 mod connector;
+mod crl;
 mod error;
 mod expiry;
 #[cfg(feature = "fuzzing")]

@@ -1,7 +1,6 @@
 //! The `rustls` certificate verifiers. They check the remote side's certificate against the X.509
 //! rules in the `x509` module, and then against etcd's allowed names and revocation lists.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -10,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
+use crate::crl::RevokedSerials;
 use crate::parsed::{ParsedCertificate, hex};
 use crate::revocations::Revocations;
 use crate::x509::{
@@ -112,9 +112,7 @@ pub(crate) struct CertificateRules {
     /// certificate.
     ca_subjects: Vec<DistinguishedName>,
     allowed: Allowed,
-    /// The serial numbers in the CRL file. Like etcd, this crate ignores the issuer when it
-    /// compares them.
-    crl_serials: BTreeSet<Vec<u8>>,
+    crl: RevokedSerials,
     revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -142,14 +140,14 @@ impl CertificateRules {
         settings: &Settings,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, Error> {
-        let revoked = settings.revoked.as_deref().map(read::revoked_serials).transpose()?;
+        let revoked = settings.revoked.as_deref().map(RevokedSerials::load).transpose()?;
         let trust_store = read::trust_store(settings.trusted.as_deref())?;
         let ca_subjects = trust_store.iter().map(|ca| ca.subject_der().to_vec().into());
         Ok(Self {
             ca_subjects: ca_subjects.collect(),
             trust_store,
             allowed: settings.allowed.clone(),
-            crl_serials: revoked.unwrap_or_default(),
+            crl: revoked.unwrap_or_default(),
             revocations: Revocations::default(),
             algorithms,
         })
@@ -197,11 +195,11 @@ impl CertificateRules {
         }
         // Like etcd, check every certificate that the remote side sent for revocation, even if the
         // chain does not use it.
-        let mut serials = [&certificate].into_iter().chain(&intermediates).map(Certificate::serial);
-        match serials.find(|candidate| {
-            self.crl_serials.contains(*candidate)
-                || self.revocations.is_serial_revoked(&hex(candidate))
-        }) {
+        let revoked = [&certificate].into_iter().chain(&intermediates).find(|candidate| {
+            self.crl.contains(candidate)
+                || self.revocations.is_serial_revoked(&hex(candidate.serial()))
+        });
+        match revoked.map(Certificate::serial) {
             Some(serial) => {
                 let why = format!("transport: certificate serial {} revoked", hex(serial));
                 Err(reject(CertRejectionKind::Revoked, why))
@@ -213,7 +211,7 @@ impl CertificateRules {
     /// Checks a chain that passed a handshake, leaf first, against the CRL and the trusted CAs.
     pub(crate) fn distrust(&self, chain: &[ParsedCertificate]) -> Option<Distrust> {
         let chain = Vec::from_iter(chain.iter().map(|certificate| &certificate.0));
-        if chain.iter().any(|certificate| self.crl_serials.contains(certificate.serial())) {
+        if chain.iter().any(|certificate| self.crl.contains(certificate)) {
             return Some(Distrust::Revoked);
         }
         (!self.trust_store.has_issuer(&chain, self.algorithms)).then_some(Distrust::UnknownCa)

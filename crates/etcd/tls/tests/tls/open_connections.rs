@@ -10,7 +10,7 @@ use tls::rustls::pki_types::CertificateDer;
 use tls::rustls::pki_types::pem::PemObject;
 use tls::{Acceptor, Connector, Revocable, RevocationRules, Revocations, Settings};
 
-use crate::fixture::TestPki;
+use crate::fixture::{TestPki, run_handshake};
 
 fn chain(certified: &Certified) -> [CertificateDer<'static>; 1] {
     [CertificateDer::from_pem_slice(certified.certificate.as_bytes()).expect("it is PEM")]
@@ -86,4 +86,53 @@ async fn an_unreadable_or_invalid_file_closes_no_connection() {
         monitor().await.expect_err("it never ends");
     }
     assert!(is_open(&connection));
+}
+
+/// Returns whether a server with these files admits a client with a new certificate from `ca`.
+async fn admits(pki: &TestPki, ca: &Authority, bundle: &str, crl: &str) -> Result<bool, String> {
+    let client = ca.certify(Subject::here("client")).write(pki.directory(), "client");
+    let client = Connector::new(&pki.settings(Some(client)), &[]);
+    let (trusted, revoked) = (Some(pki.write("bundle", bundle)), Some(pki.write("crl", crl)));
+    let server = Settings { trusted, revoked, asks_clients: true, ..pki.valid_settings("own") };
+    let server = Acceptor::new(&server, &[]);
+    server.config().map_err(|error| error.to_string())?;
+    Ok(run_handshake(&server, &client).await.0.is_ok())
+}
+
+fn pem_crl(ca: &Authority, serials: &[u64]) -> String {
+    pem::encode(&pem::Pem::new("X509 CRL", ca.revoke(serials)))
+}
+
+#[tokio::test]
+async fn no_block_of_a_bundle_or_a_crl_file_is_skipped() {
+    let (pki, other) = (TestPki::new(), Authority::new("another authority"));
+    let layouts: [fn(&str, &str) -> String; 4] = [
+        |wanted, rest| format!("\u{feff}{wanted}{rest}"),
+        |wanted, rest| format!("{}{wanted}", rest.trim()),
+        |wanted, rest| format!("{rest}  {}", wanted.replace('\n', "\n  ")),
+        |wanted, rest| format!("Issuer: some text\n\n{wanted}\n{rest}"),
+    ];
+    let (empty_crl, all_serials) = (pem_crl(&other, &[]), Vec::from_iter(1000..1100));
+    for layout in layouts {
+        let bundle = layout(&pki.ca.certificate(), &other.certificate());
+        assert_eq!(admits(&pki, &pki.ca, &bundle, &empty_crl).await, Ok(true), "{bundle}");
+        let crl = layout(&pem_crl(&pki.ca, &all_serials), &empty_crl);
+        assert_eq!(admits(&pki, &pki.ca, &bundle, &crl).await, Ok(false), "{crl}");
+    }
+    let commented_out = format!("#{}", pki.ca.certificate().trim().replace('\n', "\n#"));
+    let bundle = other.certificate() + &commented_out;
+    assert_eq!(admits(&pki, &pki.ca, &bundle, &empty_crl).await, Ok(false));
+    for damaged in [&pki.ca.certificate()[1..], &pki.ca.certificate()[..200]] {
+        let result = admits(&pki, &other, &(other.certificate() + damaged), &empty_crl).await;
+        assert!(result.expect_err(damaged).contains("damaged PEM"));
+    }
+}
+
+#[tokio::test]
+async fn a_crl_does_not_revoke_the_same_counted_serial_number_of_another_ca() {
+    let (pki, other) = (TestPki::new(), Authority::new("another authority"));
+    let bundle = pki.ca.certificate() + &other.certificate();
+    let crl = pem_crl(&other, &Vec::from_iter(1000..1100));
+    assert_eq!(admits(&pki, &pki.ca, &bundle, &crl).await, Ok(true));
+    assert_eq!(admits(&pki, &other, &bundle, &crl).await, Ok(false));
 }
