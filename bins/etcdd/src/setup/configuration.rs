@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use autopilot::settings;
+use config::StartupNotice;
 use member::Config;
 use pki::{MachineDir, Variables};
 
@@ -64,6 +65,8 @@ pub(super) struct ConfigLoader {
     /// The variables from the system file and the process environment. The machine's `etcdd.conf`
     /// overrides them.
     base_vars: Variables,
+    /// The variables from the system file alone.
+    system_vars: Variables,
 }
 
 impl ConfigLoader {
@@ -74,13 +77,14 @@ impl ConfigLoader {
         if unit::uses_directory(directory) && path.exists() {
             base = settings::read_file(path)?;
         }
+        let system_vars = base.clone();
         if unit::runs_member(directory) {
             check_no_config_file(path, &base)?;
         } else {
             base.extend(process_env());
         }
         base.remove(&env_var_name("config-file"));
-        Ok(Self { directory: directory.clone(), base_vars: base })
+        Ok(Self { directory: directory.clone(), base_vars: base, system_vars })
     }
 
     /// Returns the path of the machine's `etcdd.conf`.
@@ -110,6 +114,9 @@ impl ConfigLoader {
     /// set up ignores a command's flags. The value from the setup is accepted too, so that a
     /// container can rerun its command after an operator has edited the file.
     pub(super) fn check_saved(&self, flag: &str, value: &str) -> Result<(), String> {
+        if flag == "force-new-cluster-on" {
+            return Err(format!("this command takes --force-new-cluster instead of --{flag}"));
+        }
         let (name, original) = (env_var_name(flag), self.directory.file(ORIGINAL_COPY));
         if self.setting(flag)?.unwrap_or_default() == value
             || pki::read_variables(&original)
@@ -122,6 +129,25 @@ impl ConfigLoader {
              {name} in {} first",
             self.path().display()
         ))
+    }
+
+    /// Fails if a file has an `ETCD_*` variable that sets no flag. The member only logs those, as
+    /// etcd does.
+    pub(super) fn check_variables_are_known(&self) -> Result<(), String> {
+        let mut variables = self.system_vars.clone();
+        variables.extend(self.file_vars()?);
+        variables.remove(&env_var_name("config-file"));
+        let parsed = config::parse([""; 0].map(String::from), variables);
+        let config::Invocation::Run(settings) = parsed.map_err(|error| error.to_string())? else {
+            return Ok(());
+        };
+        settings.notices.iter().try_for_each(|notice| match notice {
+            StartupNotice::UnknownVariable(assignment) => {
+                let name = assignment.split_once('=').map_or(&**assignment, |(name, _)| name);
+                Err(format!("{name} in etcdd.conf sets no flag; correct or remove it"))
+            }
+            _ => Ok(()),
+        })
     }
 
     /// Returns the flags in the machine's `etcdd.conf`, or none if the file does not exist.

@@ -14,6 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::configuration::UNVERIFIED_MARKER;
 use super::context::{self, SetupContext, print_line};
 use super::launch;
 
@@ -22,6 +23,10 @@ const ALPN_PROTOCOL: &[u8] = b"etcdd-verify";
 pub(super) fn run(flags: &ParsedArgs) -> Result<(), String> {
     let ctx = SetupContext::existing(flags)?;
     let user = launch::service_user(&ctx)?;
+    // The setup commands run this one too, and an unknown name must not stop them.
+    if !ctx.directory.file(UNVERIFIED_MARKER).exists() {
+        ctx.loader.check_variables_are_known()?;
+    }
     user.iter().try_for_each(switch_to)?;
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
     let user_suffix = user.map(|user| format!(" as the user {}", user.name)).unwrap_or_default();

@@ -8,7 +8,7 @@ use std::mem;
 use std::path::Path;
 
 use crate::error::Error;
-use crate::files::{read, write};
+use crate::files::{read_if_present, write};
 
 /// The characters that must be escaped within double quotes.
 const ESCAPED_CHARS: [char; 4] = ['\\', '"', '$', '`'];
@@ -26,7 +26,7 @@ pub type Variables = BTreeMap<String, String>;
 pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
     let mut text = format!("# {comment}\n");
     let (mut comments, mut pending_comments) = (BTreeMap::<&str, String>::new(), String::new());
-    let existing = if path.exists() { read(path)? } else { String::new() };
+    let existing = read_if_present(path)?;
     for line in existing.lines().map(str::trim).filter(|line| *line != text.trim()) {
         if line.starts_with(['#', ';']) {
             pending_comments += &format!("{line}\n");
@@ -105,7 +105,10 @@ fn parse(
     path: &Path,
     check_name: impl Fn(&str) -> Result<String, LineError>,
 ) -> Result<Variables, Error> {
-    let (text, mut variables) = (read(path)?, Variables::new());
+    // A comment may have any encoding.
+    let bytes = go::read_input(path).map_err(Error::file("read", path))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let mut variables = Variables::new();
     let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
         let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
@@ -174,6 +177,7 @@ fn take_value(text: &mut &str) -> Result<String, LineError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::read;
 
     fn as_systemd(text: &str) -> Result<Vec<String>, String> {
         let dir = tempfile::tempdir().unwrap();
@@ -232,6 +236,8 @@ mod tests {
         let edited = ["A", "B"].map(|name| (name.to_owned(), "2".to_owned())).into();
         write_variables(&path, "head", &edited).unwrap();
         assert_eq!(read(&path).unwrap(), "# head\nA=\"2\"\n# about B\nB=\"2\"\n; last\n");
+        std::fs::write(&path, b"# ge\xe4ndert\nA=1\n").unwrap();
+        assert_eq!(read_systemd_variables(&path, |_| None).unwrap()["A"], "1");
         write(&path, "A=1\nB=\"2").unwrap();
         assert!(read_variables(&path).unwrap_err().to_string().contains("conf:2"));
     }

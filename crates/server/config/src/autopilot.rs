@@ -14,7 +14,7 @@ use tls::rustls::pki_types::DnsName;
 use urls::{Scheme, Url, Urls};
 
 use crate::flags::{RawSettings, StartupNotice};
-use crate::inheritance::{flag_resembling, inherited_flags};
+use crate::inheritance::{as_flag_name, inherited_flags};
 use crate::invalid::BadConfig;
 
 /// The flag that lists the age public keys to which scheduled backups are encrypted.
@@ -280,7 +280,7 @@ fn check_ignored_recipients(settings: &RawSettings) -> Result<(), AutopilotFlagE
         _ => None,
     });
     let names = settings.env_var_names.iter();
-    match names.chain(keys).find(|name| flag_resembling(name) == Some(RECIPIENTS_FLAG)) {
+    match names.chain(keys).find(|name| as_flag_name(name).starts_with("backup-enc")) {
         Some(name) if saves_plaintext(settings) => {
             Err(AutopilotFlagError::IgnoredRecipients(name.clone()))
         }
@@ -312,7 +312,12 @@ mod tests {
 
     #[test]
     fn a_misspelled_variable_does_not_lead_to_plaintext_backups() {
-        for name in ["ETCDD_BACKUP_ENCRYPT_TO", "etcd_backup_encrypt_to", "BACKUP_ENCRYPT_TO"] {
+        for name in [
+            "ETCDD_BACKUP_ENCRYPT_TO",
+            "etcd_backup_encrypt_to",
+            "BACKUP_ENCRYPT_TO",
+            "ETCD_BACKUP_ENCRYPTO_TO",
+        ] {
             let parse = |flags: &[&str]| {
                 let variables = [(name.into(), "age1a".into())];
                 match parse(flags.iter().map(|flag| flag.to_string()), variables) {

@@ -40,20 +40,23 @@ pub fn is_inherited(name: &str, value: &str) -> bool {
 }
 
 /// Suggests the correct spelling of a misspelled environment variable, such as `ETCD_LOG_LEVEL` for
-/// `ETCDD_LOG_LEVEL`. Returns `None` if `name` is already correct, or resembles no flag.
+/// `ETCDD_LOG_LEVEL`. Returns `None` if `name` is already correct, or resembles no flag. An
+/// ordinary variable without a prefix, such as `NAME`, may be meant for another program.
 #[must_use]
 pub fn suggest_env_var(name: &str) -> Option<String> {
-    let variable = format!("ETCD_{}", flag_resembling(name)?.to_uppercase().replace('-', "_"));
+    if !name.starts_with("ETCD") && name.chars().all(|it| it.is_ascii_uppercase() || it == '_') {
+        return None;
+    }
+    let variable =
+        format!("ETCD_{}", find(&as_flag_name(name))?.name.to_uppercase().replace('-', "_"));
     (variable != name).then_some(variable)
 }
 
-/// Returns the flag that `name` stands for, in any case and with or without a prefix.
-pub(crate) fn flag_resembling(name: &str) -> Option<&'static str> {
+/// Spells a variable or a key like a flag: in lower case, with hyphens, and without a prefix.
+pub(crate) fn as_flag_name(name: &str) -> String {
     let lower = name.to_lowercase().replace('_', "-");
-    let flag = ["etcdd-", "etcd-", "-"]
-        .iter()
-        .fold(&*lower, |rest, prefix| rest.trim_start_matches(prefix));
-    Some(find(flag)?.name)
+    let prefixes = ["etcdd-", "etcd-", "-"];
+    prefixes.iter().fold(&*lower, |rest, prefix| rest.trim_start_matches(prefix)).to_owned()
 }
 
 /// Returns the flags that a joining machine must inherit to run with these settings. Flags are
@@ -98,6 +101,9 @@ mod tests {
         for name in ["--log-level", "log-level", "ETCDD_LOG_LEVEL", "etcd_log_level"] {
             assert_eq!(suggest_env_var(name).as_deref(), Some("ETCD_LOG_LEVEL"), "{name}");
         }
-        assert_eq!(["ETCD_LOG_LEVEL", "AWS_REGION"].map(suggest_env_var), [None, None]);
+        assert_eq!(
+            ["ETCD_LOG_LEVEL", "AWS_REGION", "NAME"].map(suggest_env_var),
+            [None, None, None]
+        );
     }
 }

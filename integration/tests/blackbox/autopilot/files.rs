@@ -100,6 +100,12 @@ fn a_line_that_the_member_would_not_get_stops_the_commands_and_the_member() {
         check_exits(&mut a.command(&["init"]), &reason);
         check_exits(&mut member, &reason);
     }
+    fs::write(&path, format!("{intact}NAME=prod\nETCD_QUOTA_BACKEND_BYTE=1\n")).unwrap();
+    let mut verify = Command::new(&a.binary);
+    verify.args(["verify", "--dir"]).arg(a.file(""));
+    check_exits(&mut verify, "ETCD_QUOTA_BACKEND_BYTE in etcdd.conf sets no flag");
+    let force_on = ["join", "--", "--force-new-cluster-on=a"];
+    check_exits(&mut a.command(&force_on), "takes --force-new-cluster instead");
     fs::write(&path, format!("{intact}ETCD_CONFIG_FILE=etcdd.yaml\n")).unwrap();
     check_exits(&mut a.command(&["join"]), "with ETCD_CONFIG_FILE");
 }
