@@ -5,9 +5,10 @@
 //! at an address that clients use. So before such a member first runs, it asks the voters that its
 //! snapshot lists: the *source cluster*.
 //!
-//! The member waits if one of them has a leader on the snapshot's timeline, and lists the member's
-//! peer URL as a voter. It then keeps waiting, also after a restart, until no voter on that
-//! timeline responds. Otherwise an election, or the removal of the member, would let it serve.
+//! The member waits if one of them has a leader on the snapshot's timeline or a later one, and
+//! lists the member's peer URL as a voter. It then keeps waiting, also after a restart, until no
+//! such voter responds, and the last one that did refuses connections. Otherwise an election, a
+//! partition or the removal of the member would let it serve.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,8 +27,18 @@ pub struct SourceCluster {
     timeline: TimelineId,
     /// The peer URLs of its voters.
     voters: Vec<String>,
-    /// Whether the restored member has found that the cluster still works.
-    was_working: bool,
+    /// The peer URL of the voter for which the restored member has last waited.
+    blocker: Option<String>,
+}
+
+/// The result of asking the voters of the source cluster. A voter that is in neither list is
+/// unreachable.
+#[derive(Clone, Debug, Default)]
+pub struct SourceRound {
+    /// The responses.
+    pub responses: Vec<SourceResponse>,
+    /// The peer URLs that refuse connections, so that no member runs there.
+    pub stopped: Vec<String>,
 }
 
 /// The response of one voter of the source cluster.
@@ -49,7 +60,7 @@ impl SourceCluster {
     pub fn of(timeline: &Timeline, members: &Members) -> Option<Self> {
         let voters = members.current.values().filter(|member| !member.is_learner);
         let voters = voters.flat_map(|member| member.peer_urls.clone()).collect();
-        Some(Self { timeline: timeline.id?, voters, was_working: false })
+        Some(Self { timeline: timeline.id?, voters, blocker: None })
     }
 
     /// Returns the peer URLs that a member with `own_urls` must ask.
@@ -59,21 +70,25 @@ impl SourceCluster {
 
     /// Returns the URL of a voter for which the member with `own_urls` must wait, and remembers
     /// that there was one.
-    pub(crate) fn find_blocker<'a>(
+    pub(crate) fn find_blocker(
         &mut self,
         own_urls: &[&str],
-        responses: &'a [SourceResponse],
-    ) -> Option<&'a str> {
+        round: &SourceRound,
+    ) -> Option<String> {
         let is_own_voter = |member: &Member| {
             !member.is_learner && member.peer_urls.iter().any(|url| own_urls.contains(&&**url))
         };
-        let blocker =
-            responses.iter().find(|SourceResponse { timeline, has_leader, members, .. }| {
-                timeline.id == Some(self.timeline)
-                    && (self.was_working || *has_leader && members.iter().any(is_own_voter))
-            })?;
-        self.was_working = true;
-        Some(&blocker.url)
+        let running = round.responses.iter().find(|response| {
+            let works = response.has_leader && response.members.iter().any(is_own_voter);
+            response.timeline.continues(self.timeline) && (works || self.blocker.is_some())
+        });
+        if let Some(response) = running {
+            self.blocker = Some(response.url.clone());
+            return self.blocker.clone();
+        }
+        self.blocker.clone().filter(|url| {
+            !round.stopped.contains(url) && round.responses.iter().all(|it| it.url != *url)
+        })
     }
 }
 
@@ -85,21 +100,22 @@ mod tests {
 
     fn source() -> SourceCluster {
         let voters = vec!["own".into(), "other".into()];
-        SourceCluster { timeline: TimelineId(0xa), voters, was_working: false }
+        SourceCluster { timeline: TimelineId(0xa), voters, blocker: None }
     }
 
     /// Builds a response whose member list has the restored member if `is_learner` is set.
-    fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> [SourceResponse; 1] {
+    fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> SourceRound {
         let own = |is_learner| {
             let (peer_urls, name, client_urls) = (vec!["own".into()], String::new(), Vec::new());
             Member { id: 1, peer_urls, is_learner, name, client_urls }
         };
-        [SourceResponse {
+        let response = SourceResponse {
             url: "other".into(),
             timeline: timeline.parse().unwrap(),
             has_leader,
             members: Vec::from_iter(is_learner.map(own)),
-        }]
+        };
+        SourceRound { responses: vec![response], stopped: Vec::new() }
     }
 
     #[test]
@@ -107,6 +123,7 @@ mod tests {
         assert_eq!(source().urls_to_ask(&["own"]), ["other"]);
         for (timeline, has_leader, is_learner, is_blocked) in [
             ("a", true, Some(false), true),
+            ("b,a@5+0", true, Some(false), true),
             ("a", false, Some(false), false),
             ("a", true, Some(true), false),
             ("a", true, None, false),
@@ -119,10 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_member_waits_until_no_voter_on_the_timeline_responds() {
+    fn a_blocked_member_waits_until_the_last_voter_has_stopped() {
         let mut source = source();
-        assert!(source.find_blocker(&["own"], &response("a", true, Some(false))).is_some());
-        assert_eq!(source.find_blocker(&["own"], &response("a", false, None)), Some("other"));
-        assert_eq!(source.find_blocker(&["own"], &response("b", true, Some(false))), None);
+        let mut waits = |round| source.find_blocker(&["own"], &round).is_some();
+        assert!(!waits(SourceRound::default()));
+        assert!(waits(response("a", true, Some(false))));
+        assert!(waits(response("a", false, None)));
+        assert!(waits(SourceRound::default()), "it may be partitioned");
+        assert!(!waits(SourceRound { stopped: vec!["other".into()], ..SourceRound::default() }));
+        assert!(!waits(response("b", true, Some(false))));
     }
 }

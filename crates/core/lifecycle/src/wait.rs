@@ -101,7 +101,8 @@ impl WaitReason {
             Self::SourceCluster(_) => Some(
                 "to keep that cluster with all its writes, stop this member, move its data away, \
                  and replace it with `etcdctl member remove` and `member add`; to keep the \
-                 restored data instead, stop all other voters",
+                 restored data instead, stop all other voters; if their machines are then out of \
+                 reach, restore this member again",
             ),
             Self::Leader { .. } => Some(
                 "start a majority of the voters, and check that they reach each other's peer URLs",

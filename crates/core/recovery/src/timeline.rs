@@ -110,6 +110,12 @@ impl Timeline {
         self.id.is_none() && self.ancestors.is_empty()
     }
 
+    /// Returns whether this is the timeline `id`, or was forked from it.
+    #[must_use]
+    pub fn continues(&self, id: TimelineId) -> bool {
+        self.ids().any(|own| own == Some(id))
+    }
+
     /// Returns this timeline, with `id` as its ID if it has none.
     #[must_use]
     pub fn or_id(&self, id: TimelineId) -> Self {
