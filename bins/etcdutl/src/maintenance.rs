@@ -41,6 +41,10 @@ pub(crate) fn cleanup(args: &ParsedArgs) -> Result<(), CliFailure> {
     Ok(())
 }
 
+/// What must follow `unfence`, because the side that is given up may have had higher revisions.
+const RAISE_ADVICE: &str = "if clients with a cache, such as kube-apiserver, have used the other \
+    side, raise the revision: once this side has a leader, stop all members, and force the leader";
+
 /// Lets a fenced member start again. Each bootstrap, restore or forced start begins a new
 /// *timeline* (one history of the cluster). A member is *fenced*, which means that it stops and
 /// refuses to start, when it detects that a newer timeline has replaced its own.
@@ -66,7 +70,11 @@ pub(crate) fn unfence(args: &ParsedArgs) -> Result<(), CliFailure> {
     files.set_timeline(&timeline_record)?;
     log(
         "lifted the fence",
-        &[("data-dir", data_dir), ("ignored-timeline", &successor.to_string())],
+        &[
+            ("data-dir", data_dir),
+            ("ignored-timeline", &successor.to_string()),
+            ("next", RAISE_ADVICE),
+        ],
     );
     Ok(())
 }

@@ -91,6 +91,29 @@ fn a_forced_start_compacts_nothing_after_an_io_error_and_can_be_repeated() {
 }
 
 #[test]
+fn the_old_side_that_is_kept_after_a_force_can_be_raised_above_the_new_one() {
+    let (mut cluster, _) = cluster_with_lagging_survivor();
+    cluster.members[0].add_flag(FORCE_FIRST.into());
+    cluster.members[0].start();
+    let new_side = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    // A safe revision counts whole seconds, so the new side must serve for one.
+    new_side.run(&["lease", "grant", "2"]);
+    harness::until("the lease expires", || new_side.run(&["lease", "list"]).contains("found 0"));
+    let seen = revision(&new_side);
+    cluster.members[1].fail_to_start(&[FENCED]);
+    cluster.members[0].kill();
+    let mut unfence = Command::new(Server::under_test().sibling("etcdutl"));
+    let output = unfence.args(["unfence", "--data-dir"]).arg(&cluster.members[1].data_dir).output();
+    let log = String::from_utf8(output.expect("it runs").stderr).expect("it is text");
+    assert!(log.contains("raise the revision"), "{log}");
+
+    cluster.members[1].add_flag("--force-new-cluster-on=m1".into());
+    cluster.members[1].start();
+    check_cache_is_dropped(&cluster.own_etcdctl().to(&cluster.endpoints()[1..2]), seen);
+    crate::remedies::check_has_key(&cluster.members[1], "lost");
+}
+
+#[test]
 fn etcds_force_flag_keeps_the_revision_and_the_history() {
     let (mut cluster, _) = cluster_with_lagging_survivor();
     cluster.members[0].add_flag(FORCE.into());
@@ -212,7 +235,18 @@ fn members_form_a_cluster_only_from_files_with_the_same_safe_revision() {
     cluster.members[2].spawn();
     cluster.start_members(&[0, 1]);
     cluster.members[2].wait_for_log(&[CONFLICT]);
+    // etcd's tool keeps the revision of the file.
+    let etcds_etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
+    restore(&mut cluster.members[2], &etcds_etcdutl, &first, &listing, &[]);
+    cluster.members[2].spawn();
+    cluster.members[2].wait_for_log(&[CONFLICT]);
     restore(&mut cluster.members[2], &etcdutl, &first, &listing, &[]);
     cluster.members[2].start();
     cluster.check_same_data();
+
+    for member in &mut cluster.members {
+        restore(member, &etcds_etcdutl, &first, &listing, &[]);
+    }
+    cluster.start_all();
+    assert_eq!(revision(&cluster.own_etcdctl()), 2);
 }

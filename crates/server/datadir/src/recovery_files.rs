@@ -49,8 +49,8 @@ impl RecoveryFiles {
         let Some(bytes) = self.read(TIMELINE_FILE)? else { return Ok(TimelineRecord::default()) };
         serde_json::from_slice(&bytes).map(TimelineRecord::reloaded).map_err(|error| {
             Error::DataDir(format!(
-                "{} is damaged ({error}); remove it unless this member was fenced, as the file \
-                 `{FENCED_FILE}` next to it would show",
+                "{} is damaged ({error}); if the file `{FENCED_FILE}` is next to it, this member \
+                 is fenced: replace the member, or remove both files to lift the fence",
                 self.member.join(TIMELINE_FILE).display()
             ))
         })

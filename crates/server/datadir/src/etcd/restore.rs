@@ -16,7 +16,8 @@ use bolt::digest;
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::source_cluster::SourceCluster;
 use raftlog::Identity;
-use recovery::{ForkCause, TimelineId};
+use recovery::safe_revision::SafeRevision;
+use recovery::{ForkCause, Timeline, TimelineId};
 use state::{CommonVersion, Level, Machine, Member, Members, database};
 use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use urls::{Url, Urls, ids};
@@ -317,16 +318,9 @@ pub(super) fn bootstrap_state(
     let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
-    let (revision, mut parent) =
-        (database::stored_revision(&**backend)?.0, file.file().timeline()?);
-    let recorded = if bump.is_none() { file.file().safe_revision()? } else { None };
-    let mut bump = bump.unwrap_or(0);
-    if let Some(recorded) = recorded.filter(|recorded| recorded.applies_to(revision)) {
-        bump = recorded.safe.abs_diff(revision);
-        // Each run of `backup restore` chooses another safe revision, and only timelines keep
-        // members at different revisions apart. So give a file without a timeline its own.
-        parent = parent.or_id(TimelineId(recorded.safe.cast_unsigned()));
-    }
+    let revision = database::stored_revision(&**backend)?.0;
+    let (parent, safe) = recorded_origin(file, revision)?;
+    let bump = bump.or(safe.map(|safe| safe.abs_diff(revision))).unwrap_or(0);
     database::set_timeline(&**backend, &parent.fork(revision, ForkCause::Restored(bump)))?;
     if bump > 0 && database::bump_revision(&**backend, bump)?.is_none() {
         let text = format!("--bump-revision={bump}: the revision would be too large");
@@ -338,6 +332,23 @@ pub(super) fn bootstrap_state(
     }
     machine::finish_compaction(&mut machine)?;
     Ok(machine)
+}
+
+/// Returns the timeline of `file`, and the safe revision that it records for data at `revision`.
+pub(super) fn recorded_origin(
+    file: &BoltDatabase,
+    revision: i64,
+) -> Result<(Timeline, Option<i64>), Error> {
+    let timeline = file.file().timeline()?;
+    let recorded = file.file().safe_revision()?.filter(|recorded| recorded.applies_to(revision));
+    // Each run of `backup restore` chooses another safe revision, and only timelines keep members
+    // at different revisions apart. So give a file without a timeline its own.
+    Ok(match recorded {
+        Some(SafeRevision { safe, .. }) => {
+            (timeline.or_id(TimelineId(safe.cast_unsigned())), Some(safe))
+        }
+        None => (timeline, None),
+    })
 }
 
 /// Applies an entry that raises the command level, so that releases without that level reject the

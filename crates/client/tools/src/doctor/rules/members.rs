@@ -83,7 +83,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
 pub(super) fn quorum_lost_finding<'a>(urls: impl IntoIterator<Item = &'a String>) -> Finding {
     let advice = "start the voters that are down, and check their network; only if a majority is \
                   lost for good, stop all members and start the one with the highest term and \
-                  index once as `etcdd ... --force-new-cluster-on=NAME`, which loses the writes \
+                  index once as `etcdd ... --force-new-cluster-on=NAME`, or on a machine from \
+                  `etcdd init` with `etcdd join -- --force-new-cluster`, which loses the writes \
                   that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .with_advice(advice, status_command(urls))
