@@ -44,7 +44,8 @@ get /missing
 get /
 -o json get /missing
 -o extended get /a
--o other get /a
+-o other set /other-format a
+rm /other-format
 mk /a x
 mk /new x
 mk /a/below x
@@ -79,7 +80,6 @@ rm /missing
 exec-watch /a
 --debug set /debug a/b --ttl 1000
 --debug --no-sync rm /debug
---total-timeout 0 ls
 -C ignored ls /minus
 cluster-health
 member list
@@ -335,6 +335,8 @@ fn invalid_commands_change_nothing() {
         let (code, _, err) = side.run(line);
         assert!(code == Some(1) && err.contains(message), "{line}: {err}");
     }
+    assert_eq!(side.run("--total-timeout 0 get /a").0, Some(0), "zero is no timeout");
+    assert_eq!(side.run("-o other get /a").0, Some(1), "it has printed no value");
     assert!(side.run("-o extended get /a").1.ends_with("Index: 4\n\nkept\n"));
 }
 
