@@ -27,6 +27,13 @@ const MEMBERS: &str = "--selector=app.kubernetes.io/component=member";
 #[test]
 fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
     let mut cluster = ChartCluster::start();
+    // An upgrade can add a cluster to a release, which must then be closed like a new one.
+    for step in ["helm create /run/app", "rm -r /run/app/templates", "helm install app /run/app"] {
+        cluster.run(step);
+    }
+    let error = cluster.attempt(&format!("helm upgrade app {CHART}")).expect_err("it is open");
+    assert!(error.contains("--set insecure=true"), "{error}");
+
     cluster.run(&format!("helm install plain {CHART} --set=insecure=true,replicas=5 --wait"));
     let members = "kubectl exec plain-etcdd-0 -- etcdctl autopilot status";
     wait_for("voters: 5, wanted: 5", || cluster.attempt(members));

@@ -74,7 +74,9 @@
 {{- end }}
 {{- /* An upgrade may keep the openings of its release. Releases up to 0.1.5 have recorded none. */}}
 {{- $openings := include "etcdd.openings" . | fromJsonArray }}
-{{- if .Release.IsUpgrade }}
+{{- /* An upgrade that enables a subchart starts a new cluster. A dry run cannot tell. */}}
+{{- $hasVolume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
+{{- if and .Release.IsUpgrade (or $live $hasVolume (not (include "etcdd.seesCluster" .))) }}
   {{- range dig "metadata" "annotations" "etcdd/openings" (toJson $openings) $live | fromJsonArray }}
     {{- $openings = without $openings . }}
   {{- end }}
@@ -96,7 +98,8 @@ To enable both with cert-manager, add your other values to these commands:
     kubectl create secret generic etcd-root {{ $namespace }} --from-literal=password="$(openssl rand -hex 24)"
     {{ $helm }} --values packaging/helm/etcdd/values-secure.yaml
 
-To allow that access, or to keep an existing release as it is under Argo CD or `helm template`:
+To allow that access, to reuse the volumes of a release without peer TLS, or to keep an existing release
+as it is under Argo CD or `helm template`:
 
     {{ $helm }} --set insecure=true
 
