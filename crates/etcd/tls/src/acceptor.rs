@@ -2,19 +2,20 @@
 
 use std::convert::Infallible;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::address::check_address;
+use crate::files::TlsFiles;
 use crate::go_messages::{HandshakeFailure, in_words};
 use crate::names::Names;
 use crate::reloading::Reloading;
@@ -56,15 +57,13 @@ impl Acceptor {
     /// yet; call [`config`](Self::config) to validate them.
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
-        let files = settings.server_files();
         let checks_addresses = settings.checks_addresses;
-        let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
         let revocations = Revocations::default();
         let shared_revocations = revocations.clone();
-        let load = move || LoadedServerTls::load(&settings, &protocols, &shared_revocations);
+        let load = move |files: &_| LoadedServerTls::load(files, &protocols, &shared_revocations);
         Self {
-            loaded: Arc::new(Reloading::new(files, load)),
+            loaded: Arc::new(TlsFiles::new(settings, read::identity).derive(load)),
             checks_addresses,
             revocations,
             anonymous_protocol: None,
@@ -207,28 +206,21 @@ struct LoadedServerTls {
 
 impl LoadedServerTls {
     fn load(
-        settings: &Settings,
+        files: &TlsFiles,
         application_protocols: &[Vec<u8>],
         revocations: &Revocations,
     ) -> Result<Self, Error> {
-        let provider = settings.protocol.provider();
-        let own_identity = settings.own.as_ref().ok_or(Error::NoCertificate)?;
-        let own_identity = read::identity(own_identity, &provider)?;
-        if let Some(pair) = &settings.client {
-            // Report invalid client files at startup, instead of on the first outgoing connection.
-            read::identity(pair, &provider)?;
-        }
-        let algorithms = provider.signature_verification_algorithms;
-        let rules = || {
-            CertificateRules::load(settings, algorithms)
-                .map(|loaded_rules| Arc::new(loaded_rules.with_revocations(revocations)))
-        };
+        let settings = &files.settings;
+        let own_identity = files.server_identity()?;
+        // Report invalid client files at startup, instead of on the first outgoing connection.
+        files.client_identity()?;
+        let rules = || files.rules().map(|rules| Arc::new(rules.with_revocations(revocations)));
         let loaded = Self {
             client_rules: settings.requires_client_certs().then(rules).transpose()?,
-            provider,
+            provider: settings.protocol.provider(),
             protocol: settings.protocol.clone(),
             application_protocols: application_protocols.to_vec(),
-            cert_resolver: own_identity,
+            cert_resolver: Arc::new(SingleCertAndKey::from(own_identity)),
         };
         // Build one configuration now, so that settings that `rustls` rejects are reported before
         // the first handshake.
@@ -254,13 +246,5 @@ impl LoadedServerTls {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
-    }
-}
-
-impl Settings {
-    /// Returns the files that an acceptor checks for changes.
-    fn server_files(&self) -> Vec<PathBuf> {
-        let pair = self.own.iter().flat_map(|pair| [&pair.certificate, &pair.key]);
-        pair.chain(&self.trusted).chain(&self.revoked).cloned().collect()
     }
 }

@@ -20,7 +20,6 @@ use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -31,13 +30,14 @@ use tokio_rustls::TlsConnector;
 use tower_service::Service;
 use urls::Url;
 
+use crate::files::{ReadIdentity, TlsFiles};
 use crate::go_messages::{HandshakeFailure, in_words};
 use crate::proxy::{ProxyRules, direct_or_proxied, open_tunnel};
 use crate::reloading::Reloading;
 use crate::revocations::{Revocable, Revocations};
 use crate::secured::Secured;
 use crate::verify::{CertificateRules, HostCheck, RejectionSlot, ServerVerifier};
-use crate::{ConnectError, Error, Handshake, Pair, Refused, Settings, read, trust_monitor};
+use crate::{ConnectError, Error, Handshake, Refused, Settings, read, trust_monitor};
 
 /// The default ports for URLs without one.
 const HTTP_PORT: u16 = 80;
@@ -81,9 +81,6 @@ enum DialTarget {
     UnixSocket(PathBuf),
 }
 
-/// A function that loads the client certificate and its private key.
-type ReadIdentity = fn(&Pair, &CryptoProvider) -> Result<Arc<SingleCertAndKey>, Error>;
-
 /// A connection: TCP or a Unix socket, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -110,12 +107,10 @@ impl Connector {
         settings: &Settings,
         protocols: &[&[u8]],
     ) -> Self {
-        let files = settings.client_files();
         let server_name = settings.server_name.clone();
-        let settings = settings.clone();
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|name| name.to_vec()).collect();
-        let load = move || LoadedClientTls::load(read_identity, &settings, &protocols);
-        let loaded = Arc::new(Reloading::new(files, load));
+        let load = move |files: &_| LoadedClientTls::load(files, &protocols);
+        let loaded = Arc::new(TlsFiles::new(settings, read_identity).derive(load));
         Self {
             loaded,
             connect_timeout: None,
@@ -509,17 +504,13 @@ struct LoadedClientTls {
 }
 
 impl LoadedClientTls {
-    fn load(
-        read_identity: ReadIdentity,
-        settings: &Settings,
-        application_protocols: &[Vec<u8>],
-    ) -> Result<Self, Error> {
+    fn load(files: &TlsFiles, application_protocols: &[Vec<u8>]) -> Result<Self, Error> {
+        let settings = &files.settings;
         let provider = settings.protocol.provider();
         let algorithms = provider.signature_verification_algorithms;
-        let rules = || CertificateRules::load(settings, algorithms).map(Arc::new);
+        let rules = || files.rules().map(Arc::new);
         let server_rules = (!settings.trusts_any_server).then(rules).transpose()?;
-        let own = settings.client.as_ref().or(settings.own.as_ref());
-        let own = own.map(|pair| read_identity(pair, &provider)).transpose()?;
+        let own = files.client_identity()?;
         // This verifier is a placeholder. `configure` installs a new one for each handshake, so
         // that each handshake records its own rejection reason.
         let verifier =
@@ -530,7 +521,7 @@ impl LoadedClientTls {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match own {
-            Some(own) => builder.with_client_cert_resolver(own),
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = application_protocols.to_vec();
@@ -548,15 +539,6 @@ impl LoadedClientTls {
         let verifier = verifier.with_host_check(host_check);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         config
-    }
-}
-
-impl Settings {
-    /// Returns the files that a connector checks for changes.
-    fn client_files(&self) -> Vec<PathBuf> {
-        let pair = self.client.as_ref().or(self.own.as_ref());
-        let pair = pair.into_iter().flat_map(|pair| [&pair.certificate, &pair.key]);
-        pair.chain(&self.trusted).chain(&self.revoked).cloned().collect()
     }
 }
 

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rustls::pki_types::pem;
+
 /// Why the TLS files could not be loaded. Each error is displayed on one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -38,6 +40,10 @@ impl Error {
 
     pub(crate) fn content(path: &Path, reason: impl ToString) -> Self {
         Self::Content { path: path.to_owned(), why: reason.to_string() }
+    }
+
+    pub(crate) fn pem(path: &Path, expected_content: &str, error: &pem::Error) -> Self {
+        Self::content(path, format!("failed to find {expected_content}: {error}"))
     }
 }
 

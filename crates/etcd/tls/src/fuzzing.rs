@@ -5,7 +5,7 @@ use std::path::Path;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::UnixTime;
 
-use crate::crl::RevokedSerials;
+use crate::read;
 use crate::x509::{Certificate, CertificateRole, TrustStore};
 
 /// Verifies the first of the `presented` certificates, as a server certificate for `host`, or as a
@@ -34,5 +34,5 @@ pub fn verify(
 
 /// Returns whether `bytes` parses as a certificate revocation list (CRL).
 pub fn is_revocation_list(bytes: &[u8]) -> bool {
-    RevokedSerials::parse(Path::new("list"), bytes).is_ok()
+    read::parse_crl(Path::new("list"), bytes.to_vec()).is_ok()
 }

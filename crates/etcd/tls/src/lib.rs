@@ -45,9 +45,9 @@ mod address;
 pub mod authority;
 mod connect_error;
 mod connector;
-mod crl;
 mod error;
 mod expiry;
+mod files;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod go_messages;

@@ -1,30 +1,30 @@
-//! Loads certificates, private keys and CA bundles from files.
+//! Loads certificates, private keys, CA bundles and certificate revocation lists (CRLs) from files.
 
-use std::fmt::Display;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use pem::Pem;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey};
+use x509_cert::crl::CertificateList;
+use x509_cert::der::Decode;
 
-use crate::x509::{Certificate, TrustStore};
+use crate::x509::{
+    Certificate, DerReader, SEQUENCE, TrustStore, has_valid_lengths, strip_leading_zeros,
+};
 use crate::{Error, Names, Pair};
 
-/// The label of a certificate's PEM block.
-const CERTIFICATE: &str = "CERTIFICATE";
+/// The beginning of each PEM block.
+const PEM_BEGIN: &[u8] = b"-----BEGIN";
 
 /// Strings that occur only in encrypted key files, in the PKCS #8 and legacy PEM formats.
 const ENCRYPTED_KEY_MARKERS: [&[u8]; 2] =
     [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
 /// Loads the certificate chain that this side presents, and its private key.
-pub(crate) fn identity(
-    pair: &Pair,
-    provider: &CryptoProvider,
-) -> Result<Arc<SingleCertAndKey>, Error> {
+pub(crate) fn identity(pair: &Pair, provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
     let text = read_file(&pair.certificate)?;
     attach_key(parse_certificates(&pair.certificate, &text)?, text, pair, provider)
 }
@@ -33,7 +33,7 @@ pub(crate) fn identity(
 pub(crate) fn anonymous_identity(
     pair: &Pair,
     provider: &CryptoProvider,
-) -> Result<Arc<SingleCertAndKey>, Error> {
+) -> Result<CertifiedKey, Error> {
     // The file is read once, so the certificate that is checked is the one that is presented.
     let text = read_file(&pair.certificate)?;
     let certificates = parse_certificates(&pair.certificate, &text)?;
@@ -53,7 +53,7 @@ fn attach_key(
     text: Vec<u8>,
     pair: &Pair,
     provider: &CryptoProvider,
-) -> Result<Arc<SingleCertAndKey>, Error> {
+) -> Result<CertifiedKey, Error> {
     let leaf = Certificate::parse(&certificates[0])
         .map_err(|error| Error::content(&pair.certificate, error))?;
     // If one file holds both the certificate and the key, read it only once, because a renewal can
@@ -68,7 +68,7 @@ fn attach_key(
             "tls: private key does not match public key",
         ));
     }
-    Ok(Arc::new(CertifiedKey::new(certificates, key).into()))
+    Ok(CertifiedKey::new(certificates, key))
 }
 
 /// Parses the first private key in `text`. `file` is used for error messages.
@@ -79,7 +79,7 @@ fn private_key(
 ) -> Result<Arc<dyn SigningKey>, Error> {
     let key_error = |reason: String| match ENCRYPTED_KEY_MARKERS
         .iter()
-        .any(|marker| count(text, marker) > 0)
+        .any(|marker| contains(text, marker))
     {
         true => Error::content(
             file,
@@ -102,8 +102,8 @@ fn private_key(
     loaded.next().ok_or_else(|| key_error("tls: failed to parse private key".to_owned()))
 }
 
-fn count(text: &[u8], marker: &[u8]) -> usize {
-    text.windows(marker.len()).filter(|window| *window == marker).count()
+fn contains(text: &[u8], marker: &[u8]) -> bool {
+    text.windows(marker.len()).any(|window| window == marker)
 }
 
 /// Loads the trusted CAs from `file`, or from the system trust store if `file` is `None`.
@@ -111,14 +111,16 @@ pub(crate) fn trust_store(file: Option<&Path>) -> Result<TrustStore, Error> {
     let trusted = match file {
         Some(file) => {
             // As in etcd, every block must be a certificate. A file with a key is rejected.
-            let text = read_file(file)?;
-            if let Some(block) = pem_blocks(file, &text)?.iter().find(|it| it.tag() != CERTIFICATE)
+            if let Some(label) =
+                pem_labels(&tidy_pem(&read_file(file)?)).find(|label| *label != b"CERTIFICATE")
             {
-                let reason = format!("x509: malformed certificate: it is a {}", block.tag());
+                let reason = format!(
+                    "x509: malformed certificate: it is a {}",
+                    String::from_utf8_lossy(label)
+                );
                 return Err(Error::content(file, reason));
             }
-            let certificates = parse_certificates(file, &text)?;
-            let parsed = certificates.iter().map(|der| Certificate::parse(der));
+            let parsed = certificates(file)?.into_iter().map(|der| Certificate::parse(&der));
             parsed.collect::<Result<_, _>>().map_err(|reason| Error::content(file, reason))?
         }
         // The system trust store has many CAs, so skip any that cannot be parsed. An empty store
@@ -131,20 +133,58 @@ pub(crate) fn trust_store(file: Option<&Path>) -> Result<TrustStore, Error> {
     Ok(TrustStore::new(trusted))
 }
 
-/// Parses all PEM blocks in `text`, except those that are commented out with `#`. A block may be
-/// indented, or follow a byte order mark or another block on the same line.
-///
-/// Go skips a damaged block. Here it is an error, because a skipped CA would close the connections
-/// of its certificates, and a skipped CRL would admit revoked ones.
-pub(crate) fn pem_blocks(file: &Path, text: &[u8]) -> Result<Vec<Pem>, Error> {
-    let lines = text.split_inclusive(|byte| *byte == b'\n');
-    let text = Vec::from_iter(lines.filter(|line| !line.trim_ascii().starts_with(b"#"))).concat();
-    let damaged = |reason: &dyn Display| Error::content(file, format!("damaged PEM: {reason}"));
-    let blocks = pem::parse_many(&text).map_err(|error| damaged(&error))?;
-    if [&b"--BEGIN"[..], b"--END"].iter().any(|marker| count(&text, marker) != blocks.len()) {
-        return Err(damaged(&"a block has no intact BEGIN or END line"));
+/// Returns the label of each PEM block in `text`.
+fn pem_labels(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
+    lines.filter_map(|line| line.strip_prefix(PEM_BEGIN)?.trim_ascii().strip_suffix(b"-----"))
+}
+
+/// Loads a CRL file, and returns the revoked serial numbers.
+pub(crate) fn revoked_serials(file: &Path) -> Result<BTreeSet<Vec<u8>>, Error> {
+    parse_crl(file, read_file(file)?)
+}
+
+/// Parses one CRL in DER or any number in PEM, and returns the revoked serial numbers. `file` is
+/// used for error messages.
+pub(crate) fn parse_crl(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>, Error> {
+    if !contains(&bytes, PEM_BEGIN) {
+        return parse_der_crl(file, &bytes);
     }
-    Ok(blocks)
+    let invalid = |error| Error::pem(file, "a revocation list", &error);
+    let text = tidy_pem(&bytes);
+    let mut lists = CertificateRevocationListDer::pem_slice_iter(&text);
+    let first = lists.next().unwrap_or(Err(pem::Error::NoItemsFound));
+    let mut serials = BTreeSet::new();
+    for der in [first].into_iter().chain(lists) {
+        serials.extend(parse_der_crl(file, &der.map_err(invalid)?)?);
+    }
+    Ok(serials)
+}
+
+fn parse_der_crl(file: &Path, der: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
+    if is_v1_crl(der) {
+        return Err(Error::content(
+            file,
+            "x509: unsupported crl version: it must be 2 (`openssl ca` writes that if its \
+             configuration has crl_extensions)",
+        ));
+    }
+    if !has_valid_lengths(der) {
+        return Err(Error::content(file, "x509: malformed crl: it is not valid DER"));
+    }
+    let list: CertificateList = CertificateList::from_der(der)
+        .map_err(|error| Error::content(file, format!("x509: malformed crl: {error}")))?;
+    let entries = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
+    let serials =
+        entries.iter().map(|entry| strip_leading_zeros(entry.serial_number.as_bytes()).to_vec());
+    Ok(serials.collect())
+}
+
+/// Returns whether a CRL has version 1, which omits the version field.
+fn is_v1_crl(list: &[u8]) -> bool {
+    let tbs_cert_list =
+        DerReader::new(list).read_nested(SEQUENCE).and_then(|mut list| list.read_nested(SEQUENCE));
+    tbs_cert_list.is_some_and(|tbs_cert_list| tbs_cert_list.peek_tag(SEQUENCE))
 }
 
 /// Loads the certificates in a PEM file. Fails if there are none.
@@ -153,14 +193,22 @@ pub(crate) fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 fn parse_certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let blocks = pem_blocks(file, text)?.into_iter().filter(|block| block.tag() == CERTIFICATE);
-    let certificates = Vec::from_iter(blocks.map(|block| block.into_contents().into()));
+    let certificates =
+        CertificateDer::pem_slice_iter(&tidy_pem(text)).collect::<Result<Vec<_>, _>>();
+    let certificates = certificates.map_err(|error| Error::pem(file, "certificates", &error))?;
     if certificates.is_empty() {
         return Err(Error::content(file, "failed to find certificates: there are none in PEM"));
     }
     Ok(certificates)
 }
 
-pub(crate) fn read_file(file: &Path) -> Result<Vec<u8>, Error> {
+/// Removes byte order marks, and separates blocks that were joined without a newline. The PEM
+/// parser would silently skip the block after either.
+fn tidy_pem(text: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(text).replace('\u{feff}', "");
+    text.replace("----------BEGIN", "-----\n-----BEGIN").into_bytes()
+}
+
+fn read_file(file: &Path) -> Result<Vec<u8>, Error> {
     go::read_input(file).map_err(|error| Error::open(file, &error))
 }

@@ -21,6 +21,7 @@ pub(crate) struct Reloading<T> {
     files: Vec<PathBuf>,
     load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
     state: Mutex<ReloadState<T>>,
+    logs_changes: bool,
 }
 
 struct ReloadState<T> {
@@ -56,7 +57,12 @@ impl<T> Reloading<T> {
             are_stamps_reliable: false,
             logged_error: None,
         };
-        Self { files, load: Box::new(load), state: Mutex::new(state) }
+        Self { files, load: Box::new(load), state: Mutex::new(state), logs_changes: true }
+    }
+
+    /// Leaves it to the caches that `load` uses to log changes.
+    pub(crate) fn without_change_log(self) -> Self {
+        Self { logs_changes: false, ..self }
     }
 
     /// Returns the value for the current contents of the files. If they cannot be loaded, returns
@@ -81,8 +87,10 @@ impl<T> Reloading<T> {
         // Store the metadata from before the load. If a file is written during the load, the next
         // call sees a difference.
         let now_ns = unix_time_ns(now);
-        state.are_stamps_reliable =
-            stamps.iter().flatten().all(|stamp| stamp.ctime_ns + TIMESTAMP_RESOLUTION_NS < now_ns);
+        // A time lies in the future after the clock was set back.
+        let is_recent =
+            |stamp: &FileStamp| (now_ns - stamp.ctime_ns).abs() <= TIMESTAMP_RESOLUTION_NS;
+        state.are_stamps_reliable = !stamps.iter().flatten().any(is_recent);
         state.stamps = stamps;
         match (self.load)() {
             Ok(value) => {
@@ -91,7 +99,7 @@ impl<T> Reloading<T> {
                 state.logged_error = None;
                 // Shortly after a change, the files are reloaded even if their metadata is the
                 // same. Do not log those reloads.
-                if previous.is_some() && !is_unchanged {
+                if self.logs_changes && previous.is_some() && !is_unchanged {
                     info!("files" = ?self.files, "using changed TLS files");
                 }
                 Ok(value)

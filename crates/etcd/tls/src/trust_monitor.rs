@@ -43,9 +43,19 @@ pub(crate) async fn monitor(
                 _ => None,
             };
             if let Some(reason) = reason {
-                revocations.close(chain);
                 let subject = chain[0].names().subject;
-                warn!("subject" = %subject, "error" = reason, "closed connections");
+                // Such files are probably a mistake. If all members have them, then those that the
+                // files reject stay connected to each other, and so do those that they accept.
+                if rules.rejects_own_chain {
+                    warn!(
+                        "subject" = %subject,
+                        "error" = reason,
+                        "keeping connections, because the TLS files reject this member too"
+                    );
+                } else {
+                    revocations.close(chain);
+                    warn!("subject" = %subject, "error" = reason, "closed connections");
+                }
             }
             // Checking signatures takes a while, and there can be thousands of chains.
             yield_now().await;

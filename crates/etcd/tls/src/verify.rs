@@ -1,6 +1,7 @@
 //! The `rustls` certificate verifiers. They check the remote side's certificate against the X.509
 //! rules in the `x509` module, and then against etcd's allowed names and revocation lists.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -9,14 +10,13 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
-use crate::crl::RevokedSerials;
 use crate::parsed::{ParsedCertificate, hex};
 use crate::revocations::Revocations;
 use crate::x509::{
     self, Certificate, CertificateRole, CertificateSyntaxError, InvalidCertificateKind, TlsVersion,
     TrustStore,
 };
-use crate::{Allowed, Error, Names, Settings, read};
+use crate::{Allowed, Names, Settings};
 
 /// Describes a certificate that a verifier rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -107,12 +107,16 @@ impl RejectionSlot {
 /// The rules that the remote side's certificate must satisfy.
 #[derive(Debug)]
 pub(crate) struct CertificateRules {
-    trust_store: TrustStore,
+    trust_store: Arc<TrustStore>,
     /// The subject names of the trusted CAs. A server sends them, so that clients can choose a
     /// certificate.
     ca_subjects: Vec<DistinguishedName>,
     allowed: Allowed,
-    crl: RevokedSerials,
+    /// The serial numbers in the CRL file. Like etcd, this crate ignores the issuer when it
+    /// compares them.
+    crl_serials: Arc<BTreeSet<Vec<u8>>>,
+    /// Whether a peer with these rules would reject this side.
+    pub(crate) rejects_own_chain: bool,
     revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -135,22 +139,26 @@ pub(crate) enum Distrust {
 }
 
 impl CertificateRules {
-    /// Loads the trusted CAs and the CRL.
-    pub(crate) fn load(
+    pub(crate) fn new(
         settings: &Settings,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<Self, Error> {
-        let revoked = settings.revoked.as_deref().map(RevokedSerials::load).transpose()?;
-        let trust_store = read::trust_store(settings.trusted.as_deref())?;
-        let ca_subjects = trust_store.iter().map(|ca| ca.subject_der().to_vec().into());
-        Ok(Self {
-            ca_subjects: ca_subjects.collect(),
+        trust_store: Arc<TrustStore>,
+        crl_serials: Arc<BTreeSet<Vec<u8>>>,
+    ) -> Self {
+        Self {
+            ca_subjects: trust_store.iter().map(|ca| ca.subject_der().to_vec().into()).collect(),
             trust_store,
             allowed: settings.allowed.clone(),
-            crl: revoked.unwrap_or_default(),
+            crl_serials,
+            rejects_own_chain: false,
             revocations: Revocations::default(),
-            algorithms,
-        })
+            algorithms: settings.protocol.provider().signature_verification_algorithms,
+        }
+    }
+
+    /// Records whether these rules reject the chain that this side presents.
+    pub(crate) fn with_own_chain(self, chain: &[CertificateDer<'_>]) -> Self {
+        let chain = Vec::from_iter(chain.iter().flat_map(|der| ParsedCertificate::from_der(der)));
+        Self { rejects_own_chain: self.distrust(&chain).is_some(), ..self }
     }
 
     pub(crate) fn with_revocations(self, revocations: &Revocations) -> Self {
@@ -195,11 +203,11 @@ impl CertificateRules {
         }
         // Like etcd, check every certificate that the remote side sent for revocation, even if the
         // chain does not use it.
-        let revoked = [&certificate].into_iter().chain(&intermediates).find(|candidate| {
-            self.crl.contains(candidate)
-                || self.revocations.is_serial_revoked(&hex(candidate.serial()))
-        });
-        match revoked.map(Certificate::serial) {
+        let mut serials = [&certificate].into_iter().chain(&intermediates).map(Certificate::serial);
+        match serials.find(|candidate| {
+            self.crl_serials.contains(*candidate)
+                || self.revocations.is_serial_revoked(&hex(candidate))
+        }) {
             Some(serial) => {
                 let why = format!("transport: certificate serial {} revoked", hex(serial));
                 Err(reject(CertRejectionKind::Revoked, why))
@@ -211,7 +219,7 @@ impl CertificateRules {
     /// Checks a chain that passed a handshake, leaf first, against the CRL and the trusted CAs.
     pub(crate) fn distrust(&self, chain: &[ParsedCertificate]) -> Option<Distrust> {
         let chain = Vec::from_iter(chain.iter().map(|certificate| &certificate.0));
-        if chain.iter().any(|certificate| self.crl.contains(certificate)) {
+        if chain.iter().any(|certificate| self.crl_serials.contains(certificate.serial())) {
             return Some(Distrust::Revoked);
         }
         (!self.trust_store.has_issuer(&chain, self.algorithms)).then_some(Distrust::UnknownCa)

@@ -40,7 +40,6 @@ mod signature;
 pub(crate) use self::certificate::{Certificate, strip_leading_zeros};
 pub(crate) use self::chain::{CertificateRole, InvalidCertificateKind, TrustStore};
 pub(crate) use self::error::CertificateSyntaxError;
-pub(crate) use self::names::X509Name;
 pub(crate) use self::reader::{DerReader, SEQUENCE};
 pub(crate) use self::rsa::SmallRsaKeyProvider;
 pub(crate) use self::signature::{TlsVersion, schemes, verify_handshake};

@@ -87,3 +87,14 @@ fn files_with_a_recent_change_are_read_again() {
     }
     assert_eq!(fixture.load_count.load(Ordering::Relaxed), 3);
 }
+
+#[test]
+fn a_file_from_the_future_is_not_read_again() {
+    let fixture = fixture();
+    fixture.write("one");
+    let earlier = SystemTime::now() - Duration::from_secs(3_600);
+    for _ in 0..3 {
+        fixture.reloading.current_at(earlier).expect("the file is usable");
+    }
+    assert_eq!(fixture.load_count.load(Ordering::Relaxed), 1);
+}

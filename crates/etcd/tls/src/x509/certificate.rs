@@ -131,11 +131,6 @@ impl Certificate {
         })
     }
 
-    /// Returns the issuer's common name, which may be empty.
-    pub(crate) fn issuer_common_name(&self) -> &str {
-        &self.issuer.common_name
-    }
-
     /// Returns the subject's common name, which may be empty.
     pub(crate) fn common_name(&self) -> &str {
         &self.subject.common_name

@@ -27,17 +27,17 @@ const BMP_STRING: u8 = 0x1e;
 /// The distinguished name of a subject or an issuer. Only the attributes that are compared or
 /// displayed are extracted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct X509Name {
+pub(super) struct X509Name {
     /// The whole name in DER. Two names are equal if their DER is equal.
     pub(super) der: Vec<u8>,
     /// The last common name, or an empty string.
-    pub(crate) common_name: String,
+    pub(super) common_name: String,
     /// The first organization, or an empty string.
     pub(super) organization: String,
 }
 
 impl X509Name {
-    pub(crate) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
+    pub(super) fn read(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let mut name = Self { der: der.to_vec(), ..Self::default() };
         let mut rdns = DerReader::new(der).read_nested(SEQUENCE).ok_or(Invalid("RDNSequence"))?;
         while !rdns.is_empty() {

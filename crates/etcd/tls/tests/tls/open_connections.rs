@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::FutureExt;
 use harness::soon;
 use tls::authority::{Authority, Certified, Subject};
@@ -100,7 +101,8 @@ async fn admits(pki: &TestPki, ca: &Authority, bundle: &str, crl: &str) -> Resul
 }
 
 fn pem_crl(ca: &Authority, serials: &[u64]) -> String {
-    pem::encode(&pem::Pem::new("X509 CRL", ca.revoke(serials)))
+    let content = BASE64_STANDARD.encode(ca.revoke(serials));
+    format!("-----BEGIN X509 CRL-----\n{content}\n-----END X509 CRL-----\n")
 }
 
 #[tokio::test]
@@ -109,30 +111,50 @@ async fn no_block_of_a_bundle_or_a_crl_file_is_skipped() {
     let layouts: [fn(&str, &str) -> String; 4] = [
         |wanted, rest| format!("\u{feff}{wanted}{rest}"),
         |wanted, rest| format!("{}{wanted}", rest.trim()),
-        |wanted, rest| format!("{rest}  {}", wanted.replace('\n', "\n  ")),
-        |wanted, rest| format!("Issuer: some text\n\n{wanted}\n{rest}"),
+        |wanted, rest| format!("{rest}{}", wanted.replace('\n', "\n\n")),
+        |wanted, rest| format!("---BEGIN MANAGED BLOCK---\n\n{wanted}\n{rest}"),
     ];
     let (empty_crl, all_serials) = (pem_crl(&other, &[]), Vec::from_iter(1000..1100));
     for layout in layouts {
         let bundle = layout(&pki.ca.certificate(), &other.certificate());
         assert_eq!(admits(&pki, &pki.ca, &bundle, &empty_crl).await, Ok(true), "{bundle}");
-        let crl = layout(&pem_crl(&pki.ca, &all_serials), &empty_crl);
+        // As in etcd, a CRL applies to the certificates of all CAs.
+        let crl = layout(&pem_crl(&other, &all_serials), &empty_crl);
         assert_eq!(admits(&pki, &pki.ca, &bundle, &crl).await, Ok(false), "{crl}");
-    }
-    let commented_out = format!("#{}", pki.ca.certificate().trim().replace('\n', "\n#"));
-    let bundle = other.certificate() + &commented_out;
-    assert_eq!(admits(&pki, &pki.ca, &bundle, &empty_crl).await, Ok(false));
-    for damaged in [&pki.ca.certificate()[1..], &pki.ca.certificate()[..200]] {
-        let result = admits(&pki, &other, &(other.certificate() + damaged), &empty_crl).await;
-        assert!(result.expect_err(damaged).contains("damaged PEM"));
     }
 }
 
 #[tokio::test]
-async fn a_crl_does_not_revoke_the_same_counted_serial_number_of_another_ca() {
-    let (pki, other) = (TestPki::new(), Authority::new("another authority"));
-    let bundle = pki.ca.certificate() + &other.certificate();
-    let crl = pem_crl(&other, &Vec::from_iter(1000..1100));
-    assert_eq!(admits(&pki, &pki.ca, &bundle, &crl).await, Ok(true));
-    assert_eq!(admits(&pki, &other, &bundle, &crl).await, Ok(false));
+async fn a_damaged_bundle_does_not_hold_back_a_revocation() {
+    let pki = TestPki::new();
+    let acceptor = Acceptor::new(&settings_with_crl(&pki), &[]);
+    acceptor.config().expect("the files are valid");
+    tokio::spawn(acceptor.monitor_trust());
+    let lost = pki.ca.certify(Subject::here("lost"));
+    let connection = acceptor.revocations().guard_chain((), &chain(&lost));
+    pki.write("ca.pem", pki.ca.certificate() + &lost.key);
+    pki.write("crl", pki.ca.revoke(&[lost.serial]));
+    soon(connection.revoked()).await;
+}
+
+#[tokio::test]
+async fn files_that_reject_a_members_own_certificate_close_no_peer_connection() {
+    let (pki, new_ca) = (TestPki::new(), Authority::new("a new authority"));
+    let settings = pki.valid_settings("own");
+    let peer = chain(&pki.ca.certify(Subject::here("peer")));
+    let open = |is_for_peers| {
+        let acceptor = Acceptor::new(&Settings { is_for_peers, ..settings.clone() }, &[]);
+        tokio::spawn(acceptor.monitor_trust());
+        acceptor
+    };
+    let (peer_port, client_port) = (open(true), open(false));
+    let connection = peer_port.revocations().guard_chain((), &peer);
+    pki.write("ca.pem", new_ca.certificate());
+    // By the second of these, the peer port has checked the file too.
+    for _ in 0..2 {
+        soon(client_port.revocations().guard_chain((), &peer).revoked()).await;
+    }
+    assert!(is_open(&connection));
+    new_ca.certify(Subject::here("own")).write(pki.directory(), "own");
+    soon(connection.revoked()).await;
 }
