@@ -3,6 +3,9 @@
 use pem::{EncodeConfig, LineEnding, Pem};
 use tls::ParsedCertificate;
 
+/// The beginning of each PEM block.
+const BEGIN: &str = "-----BEGIN ";
+
 /// Returns the well-formed certificates in a PEM text, and skips the others.
 #[must_use]
 pub fn parse(text: &str) -> Vec<ParsedCertificate> {
@@ -70,12 +73,26 @@ pub(crate) fn keys(text: &str) -> Vec<String> {
     blocks(text, "PRIVATE KEY").iter().map(encode_block).collect()
 }
 
+/// Parses each block separately, so that a damaged one does not hide the others.
 fn blocks(text: &str, tag: &str) -> Vec<Pem> {
-    let mut blocks = pem::parse_many(text).unwrap_or_default();
-    blocks.retain(|block| block.tag().ends_with(tag));
-    blocks
+    // The parser would take everything before an empty line for headers.
+    let text = Vec::from_iter(text.lines().filter(|line| !line.trim().is_empty())).join("\n");
+    let blocks = text.split(BEGIN).skip(1).flat_map(|rest| pem::parse(format!("{BEGIN}{rest}")));
+    blocks.filter(|block| block.tag().ends_with(tag)).collect()
 }
 
 fn encode_block(block: &Pem) -> String {
     pem::encode_config(block, EncodeConfig::new().set_line_ending(LineEnding::LF))
+}
+
+#[cfg(test)]
+mod tests {
+    use tls::authority::Authority;
+
+    #[test]
+    fn a_damaged_block_hides_no_other() {
+        let [one, two] = ["one", "two"].map(|name| Authority::new(name).certificate());
+        let text = [one.replace('\n', "\n\n"), one.replacen("MI", "M!", 1), two].concat();
+        assert_eq!(super::parse(&text).len(), 2);
+    }
 }
