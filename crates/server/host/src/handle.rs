@@ -106,6 +106,12 @@ impl Handle {
         self.0.latest.watch_published()
     }
 
+    /// Subscribes to changes of users and roles, and of whether authentication is enabled.
+    #[must_use]
+    pub fn watch_auth(&self) -> watch::Receiver<()> {
+        self.0.latest.auth_changed.subscribe()
+    }
+
     /// Whether this member uses a journal, a log in an external database, instead of Raft.
     #[must_use]
     pub fn has_journal(&self) -> bool {

@@ -75,6 +75,8 @@ pub(crate) struct LatestState {
     /// the autopilot's replicated state (the registry), or the ID of the cluster's history (the
     /// timeline).
     pub(crate) cluster_changed: watch::Sender<()>,
+    /// Notified when users or roles have changed, or authentication was enabled or disabled.
+    pub(crate) auth_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired v2 keys when the v2 store has changed.
     pub(crate) v2_changed: Notify,
@@ -107,6 +109,7 @@ impl LatestState {
             history: Mutex::new(history),
             events: ClusterEventLog::default(),
             cluster_changed: watch::Sender::default(),
+            auth_changed: watch::Sender::default(),
             probe: Mutex::default(),
             v2_changed: Notify::new(),
             journal,
@@ -156,6 +159,10 @@ impl LatestState {
         }
         if previous.v2_summary() != published.v2_summary() {
             self.v2_changed.notify_one();
+        }
+        let auth_version = |state: &Published| (state.auth.is_enabled(), state.auth.revision());
+        if auth_version(&previous) != auth_version(&published) {
+            self.auth_changed.send_replace(());
         }
         if !Arc::ptr_eq(&previous.alarms, &published.alarms) {
             self.events.record_alarm_changes(&previous.alarms, &published.alarms);

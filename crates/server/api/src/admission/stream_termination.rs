@@ -3,13 +3,10 @@
 //! - The member is stopping.
 //! - The member is *out of service*, because its data is corrupt.
 //! - The member has lost its leader, and the client requires one (etcd's `hasleader` header).
-//!
-//! It also tells idle streams when to check their permissions again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream, StreamExt};
 use host::Handle;
 use lifecycle::{Requirements, UnavailableReason};
 use services::Caller;
@@ -33,8 +30,6 @@ pub(crate) struct StreamTerminator {
     stopping: watch::Receiver<bool>,
     leader_lost: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
-    /// The auth revision at the last check, or `None` if authentication was disabled.
-    auth_revision: watch::Receiver<Option<u64>>,
     _task: Arc<LeaderCheckTask>,
 }
 
@@ -70,7 +65,6 @@ impl StreamTerminator {
         let mut monitor = LeaderMonitor::default();
         let leader_lost = monitor.leader_lost.subscribe();
         let (out_of_service_sender, out_of_service) = watch::channel(false);
-        let (auth_revision_sender, auth_revision) = watch::channel(None);
         let task = tokio::spawn(async move {
             loop {
                 time::sleep(election_timeout).await;
@@ -83,10 +77,6 @@ impl StreamTerminator {
                 out_of_service_sender.send_if_modified(|previous| {
                     std::mem::replace(previous, is_out_of_service) != is_out_of_service
                 });
-                let revision =
-                    handle.peek(|state| state.auth.is_enabled().then(|| state.auth.revision()));
-                auth_revision_sender
-                    .send_if_modified(|previous| std::mem::replace(previous, revision) != revision);
             }
         });
         Self {
@@ -94,7 +84,6 @@ impl StreamTerminator {
             stopping,
             leader_lost,
             out_of_service,
-            auth_revision,
             _task: Arc::new(LeaderCheckTask(task)),
         }
     }
@@ -102,15 +91,6 @@ impl StreamTerminator {
     /// Returns whether the last check closed the streams that require a leader.
     pub(crate) fn is_leader_lost(&self) -> bool {
         *self.leader_lost.borrow()
-    }
-
-    /// Returns an endless stream that yields within an election timeout after users or roles have
-    /// changed, or authentication was enabled.
-    pub(crate) fn auth_changes(&self) -> BoxStream<'static, ()> {
-        let changes = stream::unfold(self.auth_revision.clone(), async |mut revision| {
-            revision.changed().await.ok().map(|()| ((), revision))
-        });
-        changes.chain(stream::pending()).boxed()
     }
 
     /// Returns the signal that closes a stream of this caller.

@@ -120,7 +120,7 @@ impl WatchService {
             watchers: StreamWatchers::new(&self.shared.activity, &caller.connection),
             reservations: WatcherReservations::default(),
             permissions: WatcherPermissions::default(),
-            auth_changes: PollOnWake::new(self.shared.terminator.auth_changes()),
+            auth_changes: PollOnWake::new(self.shared.auth_changes()),
             retention: None,
             has_requested_watcher: false,
             unconfirmed_requests: 0,
@@ -311,11 +311,15 @@ impl WatchSession {
         if !self.permissions.needs_check(&auth) {
             return Ok(());
         }
-        // Watchers that were created while authentication was disabled have no user yet.
-        if self.permissions.user.is_none() {
-            self.permissions.user = self.shared.identify_without_waiting(&self.caller);
+        if self.permissions.user.is_some() {
+            return self.permissions.check(&auth);
         }
-        self.permissions.check(&auth)
+        // Watchers that were created while authentication was disabled have no user yet. If the
+        // certificate's user lacks a permission, the client may still have a password.
+        self.permissions.user = self.shared.identify_without_waiting(&self.caller);
+        let is_permitted =
+            self.permissions.check(&auth).is_ok() && !self.permissions.drops_events();
+        if is_permitted { Ok(()) } else { Err(error::watch_needs_login()) }
     }
 
     fn begin_resume_point(&mut self, revision: Option<Revision>) {

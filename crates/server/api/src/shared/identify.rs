@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use futures_util::stream::{self, BoxStream, StreamExt};
 use identity::AuthToken;
 use proto::etcdserverpb::RequestHeader;
 use services::Caller;
@@ -138,6 +139,15 @@ impl ApiContext {
                 caller.certified_user().filter(|_| self.logins.uses_client_certs).map(Into::into)
             }
         }
+    }
+
+    /// Returns an endless stream that yields after users or roles have changed, or authentication
+    /// was enabled.
+    pub(crate) fn auth_changes(&self) -> BoxStream<'static, ()> {
+        let changes = stream::unfold(self.handle.watch_auth(), async |mut changes| {
+            changes.changed().await.ok().map(|()| ((), changes))
+        });
+        changes.chain(stream::pending()).boxed()
     }
 
     pub(crate) fn has_user(&self, name: &str) -> bool {

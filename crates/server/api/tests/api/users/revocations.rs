@@ -88,6 +88,10 @@ async fn enabling_authentication_ends_anonymous_watches_but_not_those_with_a_cer
     connection.certificate = Some("ann".into());
     let with_certificate = Caller::new(&Arc::new(connection), &Default::default());
     let mut certified = watch(&server, &with_certificate, &["a"]).await;
+    let mut connection = Connection::default();
+    connection.certificate = Some("transport".into());
+    let unknown_name = Caller::new(&Arc::new(connection), &Default::default());
+    let mut unknown = watch(&server, &unknown_name, &["a"]).await;
     let mut anonymous = watch(&server, &Caller::default(), &["a"]).await;
     server.auth().auth_enable(AuthEnableRequest {}).await.expect("root exists");
     let root = log_in(&server, "root", "root-password").await.expect("the password is right");
@@ -95,6 +99,7 @@ async fn enabling_authentication_ends_anonymous_watches_but_not_those_with_a_cer
     assert_eq!(next(&mut certified).await.expect("the stream failed").events.len(), 1);
     // A client retries after this code, and logs in if it has a password.
     assert_eq!(next(&mut anonymous).await.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(next(&mut unknown).await.unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test(flavor = "multi_thread")]
