@@ -75,7 +75,7 @@ impl Kv for CacheLayer {
         if request.serializable {
             if let Some(response) = self.responses.find(&cache_key) {
                 match check_read(&*self.upstream.kv, caller, serializable).await {
-                    Ok(now) if response.header.is_some_and(|it| it.revision == now.revision) => {
+                    Ok(now) if response.header.is_some_and(|it| state_of(it) == state_of(now)) => {
                         self.counters.hits.add(1);
                         return Ok(Arc::unwrap_or_clone(response).into());
                     }
@@ -96,6 +96,11 @@ impl Kv for CacheLayer {
         self.responses.replace(cache_key, response.rest.is_none().then_some(&response.first));
         Ok(response)
     }
+}
+
+/// Identifies the data that a response was read from. A restore can reuse a revision.
+fn state_of(header: pb::ResponseHeader) -> (u64, u64, i64) {
+    (header.cluster_id, header.raft_term, header.revision)
 }
 
 #[cfg(test)]

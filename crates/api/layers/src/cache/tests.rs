@@ -42,6 +42,20 @@ async fn a_cached_response_is_served_only_at_its_revision() {
     assert_eq!((counters.cache_hits(), counters.cache_misses(), counters.cache_keys()), (3, 3, 1));
 }
 
+#[tokio::test]
+async fn a_response_of_another_cluster_is_not_served_at_the_same_revision() {
+    let (upstream, services, counters) = cached_upstream();
+    upstream.revision.store(2, Ordering::Relaxed);
+    let mut of_other_cluster = response(2);
+    of_other_cluster.header.as_mut().unwrap().cluster_id += 1;
+    for response in [of_other_cluster, response(2)] {
+        let reading = spawn_read(&services);
+        soon(upstream.ranges.accept()).await.respond(Ok(response.clone()));
+        assert_eq!(soon(reading).await.unwrap(), response);
+    }
+    assert_eq!(counters.cache_hits(), 0);
+}
+
 #[test]
 fn a_full_cache_evicts_the_least_recently_used_response() {
     for (value_bytes, capacity) in [(1, ENTRIES_MAX), (3 << 20, 21)] {
