@@ -109,6 +109,17 @@ impl EtcdEndpoints {
         })
     }
 
+    /// Returns the caller's version if the cluster is etcdd-only, and has removed the caller. It
+    /// must still learn that, or the members that a forced start has removed keep serving.
+    fn version_of_removed_caller(&self, headers: &HeaderMap) -> Option<[u16; 3]> {
+        let local = self.peers.local();
+        local.dialer.status().filter(|status| status.open_at.is_none())?;
+        let caller = wire::parse_hello(headers, local.options.id)?;
+        let is_removed = caller.cluster == local.options.cluster
+            && matches!(self.peers.admit(&caller), Err(HelloRejection::Removed));
+        wire::parse_version(wire::header(headers, SERVER_VERSION)?).filter(|_| is_removed)
+    }
+
     fn log_rejected_caller(&self, headers: &HeaderMap) {
         let options = &self.peers.local().options;
         let caller = wire::parse_hello(headers, options.id);
@@ -236,7 +247,10 @@ async fn handle_raft(
     request: Request,
 ) -> Result<Response, HttpRejection> {
     let (head, body) = request.into_parts();
-    let version = endpoints.mixed_version(&head.headers)?;
+    let version = match endpoints.version_of_removed_caller(&head.headers) {
+        Some(version) => version,
+        None => endpoints.mixed_version(&head.headers)?,
+    };
     let outcome = if head.uri.path().starts_with(STREAM_PREFIX) {
         endpoints.serve_stream(&head, version)
     } else {

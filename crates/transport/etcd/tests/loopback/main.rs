@@ -243,8 +243,10 @@ fn invalid_requests_get_the_same_http_statuses_as_from_etcd() {
     assert_eq!(one.status_of(STREAM, &peer_headers(2), b""), 410);
     assert_eq!(one.status_of("POST /raft", &peer_headers(2), &heartbeat), 403);
     one.etcd.set_standing(Standing::default());
+    assert_eq!(one.status_of(STREAM, &peer_headers(2), b""), 410);
+    assert_eq!(one.status_of("POST /raft", &peer_headers(2), &heartbeat), 403);
     for request in [STREAM, "POST /raft", "POST /leases", "GET /raft/probing"] {
-        assert_eq!(one.status_of(request, &peer_headers(2), b""), 404, "{request}");
+        assert_eq!(one.status_of(request, &peer_headers(3), b""), 404, "{request}");
     }
 }
 
