@@ -167,6 +167,9 @@ fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the
     cluster.run(&format!(
         "helm install etcd /run/old.tgz --values=/run/values.yaml --set={secrets} --wait"
     ));
+    let open = "--reset-then-reuse-values --set=insecure=false,tls.clientCertAuth=false";
+    let error = cluster.attempt(&format!("helm upgrade etcd {CHART} {open}")).expect_err(open);
+    assert!(error.contains("--reuse-values --set insecure=true"), "{error}");
     cluster.write_during(&format!("helm upgrade etcd {CHART} --reset-then-reuse-values --wait"));
     cluster.check(3);
     let as_root =

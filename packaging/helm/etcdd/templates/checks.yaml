@@ -77,7 +77,13 @@
 {{- /* An upgrade that enables a subchart starts a new cluster. A dry run cannot tell. */}}
 {{- $hasVolume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
 {{- if and .Release.IsUpgrade (or $live $hasVolume (not (include "etcdd.seesCluster" .))) }}
-  {{- range dig "metadata" "annotations" "etcdd/openings" (toJson $openings) $live | fromJsonArray }}
+  {{- $kept := $openings }}
+  {{- range dig "spec" "template" "spec" "containers" list $live }}
+    {{- if regexMatch " --(client-cert-auth|root-password-file)" (join " " .command) }}
+      {{- $kept = without $kept "clients" }}
+    {{- end }}
+  {{- end }}
+  {{- range dig "metadata" "annotations" "etcdd/openings" (toJson $kept) $live | fromJsonArray }}
     {{- $openings = without $openings . }}
   {{- end }}
 {{- end }}
@@ -90,7 +96,8 @@
 
 {{- define "etcdd.insecureError" -}}
 {{- $namespace := print "--namespace " .Release.Namespace }}
-{{- $helm := printf "helm %s %s packaging/helm/etcdd %s" (ternary "upgrade" "install" .Release.IsUpgrade) .Release.Name $namespace -}}
+{{- $helm := printf "helm %s %s packaging/helm/etcdd %s" (ternary "upgrade" "install" .Release.IsUpgrade) .Release.Name $namespace }}
+{{- $helm = print $helm (ternary " --reuse-values" "" .Release.IsUpgrade) -}}
 without peer TLS and client authentication, every pod could read and change the data.
 
 To enable both with cert-manager, add your other values to these commands:
