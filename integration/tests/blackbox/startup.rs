@@ -280,6 +280,18 @@ fn addresses_in_use_are_refused() {
     println!("rejected: an address in use");
 }
 
+#[test]
+fn a_waiting_member_exits_if_the_data_is_moved_away() {
+    let old = Cluster::start(1);
+    let mut new = Cluster::prepare(Server::under_test(), 1, &[]);
+    let member = &mut new.members[0];
+    member.data_dir.clone_from(&old.members[0].data_dir);
+    member.spawn();
+    member.wait_for_log(&["is in use by another process; waiting"]);
+    fs::rename(&member.data_dir, old.path().join("moved")).expect("it exists");
+    member.wait_for_log(&["has disappeared while this member waited"]);
+}
+
 /// Starts a member on the data directory of the running cluster `old`, and then stops that.
 fn check_takeover(mut old: Cluster) {
     let mut new = Cluster::prepare(Server::under_test(), 1, &[]);

@@ -162,7 +162,9 @@ impl LastStart {
             Some((_, Some((token, urls)))) => {
                 Self::WithFlag { token: token.into(), peer_urls: urls.into() }
             }
-            _ => Self::WithoutFlag,
+            // The file is damaged, but only a start with the flag creates it.
+            Some(_) => Self::WithFlag { token: "damaged".into(), peer_urls: String::new() },
+            None => Self::WithoutFlag,
         }
     }
 

@@ -52,3 +52,9 @@ fn a_start_is_refused_after_an_interrupted_force_or_at_another_peer_url() {
     moved.timeline.voters.clear();
     assert_eq!(moved.decide(false).unwrap().0, Immediately);
 }
+
+#[test]
+fn a_damaged_record_does_not_make_a_leftover_flag_new() {
+    assert!(inputs(Some(ForceFlag::default()), Some("")).decide(false).is_err());
+    assert_eq!(inputs(None, Some("")).decide(false).unwrap().0, Never);
+}

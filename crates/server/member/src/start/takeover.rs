@@ -15,13 +15,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Waits until no other process uses the directory, as etcd does, and then replaces the damaged
 /// files that the member can regenerate.
 pub(super) async fn run(ctx: &Arc<MemberContext>) -> Result<(), Error> {
-    let mut is_logged = false;
+    let mut awaited = None;
     while let Some(path) = run_blocking::<_, Error>(ctx, |ctx| Ok(ctx.data.locked_path())).await? {
-        if !std::mem::replace(&mut is_logged, true) {
+        if awaited.replace(path.clone()).is_none() {
             let path = path.display();
             warn!("path" = %path, "the data directory is in use by another process; waiting");
         }
         sleep(RETRY_INTERVAL).await;
+    }
+    // Otherwise the member would bootstrap an empty cluster in place of data that was moved away.
+    if awaited.is_some() && !ctx.data.member.exists() {
+        let path = ctx.data.member.display();
+        return Err(Error::DataDir(format!("{path} has disappeared while this member waited")));
     }
     run_blocking(ctx, |ctx| {
         if ctx.data.repair_parts_file(&ctx.chosen.stores)? {
