@@ -122,7 +122,8 @@ fn etcd_with_keys(keys: usize, flags: &[&str]) -> BackupFixture {
 
 #[test]
 fn a_deletion_that_stalls_etcds_watch_leads_to_a_full_backup() {
-    let fixture = etcd_with_keys(300_000, &[]);
+    // etcd derives its request timeout from this flag, and the deletion takes seconds.
+    let fixture = etcd_with_keys(300_000, &["--election-timeout=15000"]);
     fixture.save("first");
     fixture.run("del --prefix k/ --command-timeout=60s");
     assert_eq!(fixture.save("compacted")["revision"], fixture.state()[0]);
