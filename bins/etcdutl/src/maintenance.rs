@@ -56,6 +56,14 @@ pub(crate) fn unfence(args: &ParsedArgs) -> Result<(), CliFailure> {
     let data_dir = args.string("data-dir");
     let files = datadir::RecoveryFiles::at(Path::new(data_dir));
     let mut timeline_record = files.timeline()?;
+    if timeline_record.source.as_mut().is_some_and(|source| source.release()) {
+        files.set_timeline(&timeline_record)?;
+        log(
+            "at its next start, the member serves unless its cluster works",
+            &[("data-dir", data_dir)],
+        );
+        return Ok(());
+    }
     let Some(successor) = timeline_record.unfence() else {
         // Do not report a mistyped path as a member that is not fenced.
         if !Path::new(data_dir).join("member").is_dir() {

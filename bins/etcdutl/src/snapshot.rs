@@ -251,8 +251,13 @@ pub(crate) fn restore(args: &ParsedArgs) -> Result<(), CliFailure> {
         ("initial-memory-map-size", json!(args.int("initial-memory-map-size"))),
     ];
     log_values("restoring snapshot", &fields);
-    restore.run(&components, &mut progress_printer())?;
-    log_members(&restore)?;
+    let restored = restore.run(&components, &mut progress_printer())?;
+    if let Some(revision) = restored.safe_revision {
+        let message =
+            "raised the revision, and compacted the history; --bump-revision=0 keeps both";
+        log_values(message, &[("revision", json!(revision))]);
+    }
+    log_members(&restore, restored)?;
     log_values("restored snapshot", &fields);
     Ok(())
 }
@@ -294,11 +299,14 @@ fn restore_into_journal(
 }
 
 /// Logs the members of the new cluster. Scripts read the new member IDs from these lines.
-fn log_members(restore: &SnapshotRestore) -> Result<(), CliFailure> {
-    let (identity, members) = restore.members()?;
+fn log_members(
+    restore: &SnapshotRestore,
+    restored: etcd::RestoredMember,
+) -> Result<(), CliFailure> {
+    let (_, members) = restore.members()?;
     for (id, member) in members.current {
         let fields = [
-            ("cluster-id", json!(identity.cluster.to_string())),
+            ("cluster-id", json!(restored.cluster.to_string())),
             // etcd logs these lines before it knows its own member ID.
             ("local-member-id", json!("0")),
             ("added-peer-id", json!(id.to_string())),

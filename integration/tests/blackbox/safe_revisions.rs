@@ -8,8 +8,9 @@ use harness::READY_LINE;
 use integration::{Cluster, Etcdctl, JoinMode, Machine, Member, Server, Tools, succeed};
 
 use crate::migration::put;
-use crate::timelines::{CONFLICT, FENCED, FORCE, wait_for_timeline};
+use crate::timelines::{FENCED, FORCE, wait_for_timeline};
 
+const MISMATCH: &str = "cluster ID mismatch";
 const FORCE_FIRST: &str = "--force-new-cluster-on=m0";
 
 fn revision(etcdctl: &Etcdctl) -> i64 {
@@ -234,12 +235,12 @@ fn members_form_a_cluster_only_from_files_with_the_same_safe_revision() {
     }
     cluster.members[2].spawn();
     cluster.start_members(&[0, 1]);
-    cluster.members[2].wait_for_log(&[CONFLICT]);
+    cluster.members[2].wait_for_log(&[MISMATCH]);
     // etcd's tool keeps the revision of the file.
     let etcds_etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
     restore(&mut cluster.members[2], &etcds_etcdutl, &first, &listing, &[]);
     cluster.members[2].spawn();
-    cluster.members[2].wait_for_log(&[CONFLICT]);
+    cluster.members[2].wait_for_log(&[MISMATCH]);
     restore(&mut cluster.members[2], &etcdutl, &first, &listing, &[]);
     cluster.members[2].start();
     cluster.check_same_data();

@@ -138,23 +138,24 @@ fn restore_last_alone(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_member_that_is_restored_alone_waits_until_its_whole_source_cluster_has_stopped() {
+fn a_member_that_is_restored_alone_waits_until_an_operator_releases_it() {
     let mut cluster = start(&[]);
     cluster.make_leader(0);
     restore_last(&mut cluster);
     cluster.members[2].spawn();
     cluster.members[2].wait_for_log(&[RESTORED_ALONE, "member add", "stop all other voters"]);
     put(&cluster.members[0], "original");
-    // Neither a lost quorum nor a restart ends the wait.
-    cluster.members[1].kill();
-    cluster.members[2].kill();
+    // The wait outlasts a restart of all members.
+    cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[2].spawn();
-    cluster.members[2].wait_for_log(&["not serving clients yet", "was restored from, to stop"]);
-    cluster.members[1].start();
+    cluster.members[2].wait_for_log(&["not serving clients yet", "from the working cluster"]);
+    cluster.start_members(&[0, 1]);
     check_has_key(&cluster.members[1], "original");
 
     cluster.members[..2].iter_mut().for_each(Member::kill);
-    cluster.members[2].wait_until_ready();
+    let mut unfence = Command::new(Server::under_test().sibling("etcdutl"));
+    succeed(unfence.args(["unfence", "--data-dir"]).arg(&cluster.members[2].data_dir));
+    cluster.members[2].restart();
     check_has_key(&cluster.members[2], "shared");
     cluster.members[0].fail_to_start(&[FENCED]);
 }

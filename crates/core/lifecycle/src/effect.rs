@@ -30,7 +30,7 @@ use crate::facts::{DataDirKind, InitialCluster, LogSummary, MemberView, Membersh
 use crate::fencing::{DataExtent, FenceReason, TimelineRecord, TimelineReport};
 use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
 use crate::peer_versions::{ConversionPeers, ProbedPeer};
-use crate::source_cluster::SourceRound;
+use crate::source_cluster::SourceResponse;
 use crate::stop::StopReason;
 
 /// The action that the caller must perform next. It then reports [`Event::Done`], unless the
@@ -210,7 +210,7 @@ pub enum Event {
         restored: Option<(String, TimelineId)>,
     },
     /// The responses from the cluster that this member was restored from.
-    SourceResponded(SourceRound),
+    SourceResponded(Vec<SourceResponse>),
     /// `Ok` if the quorum is lost. The error says where the cluster is still working.
     QuorumChecked(Result<(), ForceHazard>),
     /// How far the stored data reaches; `None` if it cannot be read.

@@ -6,9 +6,8 @@
 //! snapshot lists: the *source cluster*.
 //!
 //! The member waits if one of them has a leader on the snapshot's timeline or a later one, and
-//! lists the member's peer URL as a voter. It then keeps waiting, also after a restart, until no
-//! such voter responds, and the last one that did refuses connections. Otherwise an election, a
-//! partition or the removal of the member would let it serve.
+//! lists the member's peer URL as a voter. Only an operator ends that wait. A cluster that is
+//! silent may just be partitioned or restarting, and the member would fence it.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -27,18 +26,8 @@ pub struct SourceCluster {
     timeline: TimelineId,
     /// The peer URLs of its voters.
     voters: Vec<String>,
-    /// The peer URL of the voter for which the restored member has last waited.
-    blocker: Option<String>,
-}
-
-/// The result of asking the voters of the source cluster. A voter that is in neither list is
-/// unreachable.
-#[derive(Clone, Debug, Default)]
-pub struct SourceRound {
-    /// The responses.
-    pub responses: Vec<SourceResponse>,
-    /// The peer URLs that refuse connections, so that no member runs there.
-    pub stopped: Vec<String>,
+    /// The peer URL at which the restored member has found the cluster working.
+    working_at: Option<String>,
 }
 
 /// The response of one voter of the source cluster.
@@ -60,7 +49,7 @@ impl SourceCluster {
     pub fn of(timeline: &Timeline, members: &Members) -> Option<Self> {
         let voters = members.current.values().filter(|member| !member.is_learner);
         let voters = voters.flat_map(|member| member.peer_urls.clone()).collect();
-        Some(Self { timeline: timeline.id?, voters, blocker: None })
+        Some(Self { timeline: timeline.id?, voters, working_at: None })
     }
 
     /// Returns the peer URLs that a member with `own_urls` must ask.
@@ -73,22 +62,22 @@ impl SourceCluster {
     pub(crate) fn find_blocker(
         &mut self,
         own_urls: &[&str],
-        round: &SourceRound,
+        responses: &[SourceResponse],
     ) -> Option<String> {
         let is_own_voter = |member: &Member| {
             !member.is_learner && member.peer_urls.iter().any(|url| own_urls.contains(&&**url))
         };
-        let running = round.responses.iter().find(|response| {
-            let works = response.has_leader && response.members.iter().any(is_own_voter);
-            response.timeline.continues(self.timeline) && (works || self.blocker.is_some())
-        });
-        if let Some(response) = running {
-            self.blocker = Some(response.url.clone());
-            return self.blocker.clone();
-        }
-        self.blocker.clone().filter(|url| {
-            !round.stopped.contains(url) && round.responses.iter().all(|it| it.url != *url)
-        })
+        let working =
+            responses.iter().find(|SourceResponse { timeline, has_leader, members, .. }| {
+                timeline.continues(self.timeline) && *has_leader && members.iter().any(is_own_voter)
+            });
+        self.working_at = self.working_at.take().or(working.map(|it| it.url.clone()));
+        self.working_at.clone()
+    }
+
+    /// Makes the next start ask the cluster again. Returns whether the member was waiting.
+    pub fn release(&mut self) -> bool {
+        self.working_at.take().is_some()
     }
 }
 
@@ -100,22 +89,21 @@ mod tests {
 
     fn source() -> SourceCluster {
         let voters = vec!["own".into(), "other".into()];
-        SourceCluster { timeline: TimelineId(0xa), voters, blocker: None }
+        SourceCluster { timeline: TimelineId(0xa), voters, working_at: None }
     }
 
     /// Builds a response whose member list has the restored member if `is_learner` is set.
-    fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> SourceRound {
+    fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> [SourceResponse; 1] {
         let own = |is_learner| {
             let (peer_urls, name, client_urls) = (vec!["own".into()], String::new(), Vec::new());
             Member { id: 1, peer_urls, is_learner, name, client_urls }
         };
-        let response = SourceResponse {
+        [SourceResponse {
             url: "other".into(),
             timeline: timeline.parse().unwrap(),
             has_leader,
             members: Vec::from_iter(is_learner.map(own)),
-        };
-        SourceRound { responses: vec![response], stopped: Vec::new() }
+        }]
     }
 
     #[test]
@@ -136,14 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn a_blocked_member_waits_until_the_last_voter_has_stopped() {
+    fn a_blocked_member_waits_until_it_is_released() {
         let mut source = source();
-        let mut waits = |round| source.find_blocker(&["own"], &round).is_some();
-        assert!(!waits(SourceRound::default()));
-        assert!(waits(response("a", true, Some(false))));
-        assert!(waits(response("a", false, None)));
-        assert!(waits(SourceRound::default()), "it may be partitioned");
-        assert!(!waits(SourceRound { stopped: vec!["other".into()], ..SourceRound::default() }));
-        assert!(!waits(response("b", true, Some(false))));
+        assert!(source.find_blocker(&["own"], &response("a", true, Some(false))).is_some());
+        assert_eq!(source.find_blocker(&["own"], &[]).as_deref(), Some("other"));
+        assert!(source.release());
+        assert_eq!(source.find_blocker(&["own"], &[]), None);
     }
 }

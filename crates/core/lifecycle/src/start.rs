@@ -178,7 +178,7 @@ impl Lifecycle {
             Event::TimelinesFound { reports, restored } => {
                 Ok(self.on_timelines_found(&reports, restored))
             }
-            Event::SourceResponded(round) => Ok(self.on_source_responded(&round)),
+            Event::SourceResponded(responses) => Ok(self.on_source_responded(&responses)),
             Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
             Event::QuorumChecked(Err(reason)) => Ok(self.refuse_force(reason.to_string())),
             Event::DataMeasured(extent) => Ok(self.on_data_measured(extent)),

@@ -43,7 +43,7 @@ pub enum WaitReason {
     /// With `--consensus=journal`, the member is waiting for the journal, the external database
     /// that stores the log. Holds the database's last error, if any.
     Journal(Option<FaultKind>),
-    /// The member was restored alone, and the cluster of its snapshot still runs at this peer URL.
+    /// The member was restored alone, and the cluster of its snapshot was working at this peer URL.
     SourceCluster(String),
     /// The member knows no leader.
     Leader {
@@ -101,8 +101,8 @@ impl WaitReason {
             Self::SourceCluster(_) => Some(
                 "to keep that cluster with all its writes, stop this member, move its data away, \
                  and replace it with `etcdctl member remove` and `member add`; to keep the \
-                 restored data instead, stop all other voters; if their machines are then out of \
-                 reach, restore this member again",
+                 restored data instead, stop all other voters, run `etcdutl unfence` on this \
+                 member's data directory, and restart it",
             ),
             Self::Leader { .. } => Some(
                 "start a majority of the voters, and check that they reach each other's peer URLs",
@@ -161,7 +161,7 @@ impl fmt::Display for WaitReason {
             Self::SourceCluster(url) => {
                 return write!(
                     f,
-                    "the cluster at {url}, which this member was restored from, to stop"
+                    "an operator: this member was restored from the working cluster at {url}"
                 );
             }
             Self::Journal(None) => "the journal",

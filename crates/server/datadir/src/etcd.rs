@@ -69,7 +69,7 @@ pub use self::into_journal::{JournalRestore, RestoredCluster};
 pub(crate) use self::layout::default_wal_dir;
 use self::layout::{DB, WAL, snap_dir};
 pub use self::maintenance::{MigrationOutcome, StorageMigration, defragment};
-pub use self::restore::{SnapshotRestore, bootstrap_members};
+pub use self::restore::{RestoredMember, SnapshotRestore, bootstrap_members};
 pub use self::salvage::SalvageReport;
 pub use self::save::{SavedSnapshot, SnapshotSave};
 use crate::Error;

@@ -22,7 +22,7 @@ use crate::effect::{Effect, ExitAction, FailureCause, StartRefusal};
 use crate::facts::{LogSummary, MemberView};
 use crate::fencing::{DataExtent, TimelineRecord, TimelineReport, log_conflict};
 use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryInputs};
-use crate::source_cluster::SourceRound;
+use crate::source_cluster::SourceResponse;
 use crate::stop::StopReason;
 use crate::wait::WaitReason;
 
@@ -176,12 +176,12 @@ impl Lifecycle {
         (self.log?.is_restored() && !urls.is_empty()).then_some(Effect::AskSourceCluster(urls))
     }
 
-    pub(super) fn on_source_responded(&mut self, round: &SourceRound) -> Vec<Effect> {
+    pub(super) fn on_source_responded(&mut self, responses: &[SourceResponse]) -> Vec<Effect> {
         let inputs = &mut self.force_plan_mut().inputs;
         let (stored, own_urls) =
             (inputs.timeline.clone(), Vec::from_iter(inputs.peer_urls.split(',')));
         let source = inputs.timeline.source.as_mut().expect("the source cluster was asked");
-        let Some(url) = source.find_blocker(&own_urls, round) else {
+        let Some(url) = source.find_blocker(&own_urls, responses) else {
             return self.restart_from(self.log.expect("the log is open"));
         };
         let save = (inputs.timeline != stored)

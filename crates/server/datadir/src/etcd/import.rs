@@ -15,14 +15,12 @@ use std::{fs, io};
 
 use backend::Backend;
 use raftlog::{Identity, Opened};
-use recovery::ForkCause;
 use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, META};
 use state::{Machine, Member, MemberChange, Members, Published};
 use units::{Entry, Index, NodeId, Position, Time};
 
 use super::database::{BoltDatabase, etcd_version, write};
 use super::from_etcd_swap::sorted_entry_names;
-use super::restore::recorded_origin;
 use super::v2::{SnapV2Store, V2Replay};
 use super::{DB, WAL, entries, snap, snap_dir};
 use crate::convert::log_site;
@@ -162,12 +160,6 @@ impl EtcdImport {
         let backend = database.load(stores, target, on_progress)?;
         database::set_members(&*backend, &members, membership_position)?;
         v2_store.write(&*backend)?;
-        // etcd's `etcdutl` ignores a file's safe revision. This fork keeps such a member apart from
-        // those that our `etcdutl` has restored from the same file, and raised.
-        let revision = database::stored_revision(&*backend)?.0;
-        if let (parent, Some(_)) = recorded_origin(&database, revision)? {
-            database::set_timeline(&*backend, &parent.fork(revision, ForkCause::Restored(0)))?;
-        }
         // etcd stores 3.0 until the cluster has decided on a version, so ignore that value.
         if let Some(version) =
             database.version(CLUSTER, CLUSTER_VERSION)?.filter(|it| *it >= etcd_version(4))

@@ -16,10 +16,9 @@ use bolt::digest;
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::source_cluster::SourceCluster;
 use raftlog::Identity;
-use recovery::safe_revision::SafeRevision;
-use recovery::{ForkCause, Timeline, TimelineId};
+use recovery::ForkCause;
 use state::{CommonVersion, Level, Machine, Member, Members, database};
-use units::{Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
+use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use urls::{Url, Urls, ids};
 
 use super::database::{BoltDatabase, NEWEST_VERSION};
@@ -98,6 +97,16 @@ enum InitialClusterError {
     DuplicateUrl { cluster: String },
 }
 
+/// What a [`SnapshotRestore`] has written.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RestoredMember {
+    /// The ID of the new cluster.
+    pub cluster: ClusterId,
+    /// The revision that the file records, if the restore has raised to it.
+    pub safe_revision: Option<i64>,
+}
+
 impl SnapshotRestore {
     /// Writes the data directory with the chosen components, and verifies it against the file. A
     /// failure leaves nothing behind. After an interruption, no server opens the directory, and the
@@ -111,7 +120,7 @@ impl SnapshotRestore {
         &self,
         stores: &ChosenStores,
         on_progress: &mut dyn FnMut(Progress),
-    ) -> Result<(), Error> {
+    ) -> Result<RestoredMember, Error> {
         check_durable(stores)?;
         self.members()?;
         if TargetDir::is_available(&self.data_dir) != Ok(true) {
@@ -136,7 +145,7 @@ impl SnapshotRestore {
         &self,
         stores: &ChosenStores,
         on_progress: &mut dyn FnMut(Progress),
-    ) -> Result<(), Error> {
+    ) -> Result<RestoredMember, Error> {
         let (identity, members) = self.members()?;
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;
@@ -154,7 +163,7 @@ impl SnapshotRestore {
         written
     }
 
-    /// Returns the new member and cluster IDs, and the members of the new cluster.
+    /// Returns the member and cluster IDs that the flags give, and the members of the new cluster.
     ///
     /// # Errors
     ///
@@ -168,9 +177,14 @@ impl SnapshotRestore {
     fn write(
         &self,
         (backend, file): (Arc<dyn Backend>, &BoltDatabase),
-        (identity, members): (Identity, &Members),
+        (mut identity, members): (Identity, &Members),
         (stores, target): (&ChosenStores, &TargetDir),
-    ) -> Result<(), Error> {
+    ) -> Result<RestoredMember, Error> {
+        // Other tools ignore the safe revision, and each run of `backup restore` chooses another.
+        // Members at different revisions must not form a cluster, and every release of etcd and
+        // etcdd refuses a peer with another cluster ID.
+        let safe_revision = safe_revision(&*backend, file, self.bump)?;
+        identity.cluster.0 ^= safe_revision.unwrap_or(0).cast_unsigned();
         let mut record = TimelineRecord::default();
         if members.current.len() == 1 {
             record.source = SourceCluster::of(&file.file().timeline()?, &file.file().members()?);
@@ -196,7 +210,8 @@ impl SnapshotRestore {
         let written = initialized
             .and_then(|()| write_state_files(&target.member, &log_dir, applied, &record));
         let finished = written.and_then(|()| target.finish(&stores.names));
-        finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))
+        finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))?;
+        Ok(RestoredMember { cluster: identity.cluster, safe_revision })
     }
 
     /// Derives the IDs and the members from the flags. The error messages match etcd's.
@@ -319,7 +334,8 @@ pub(super) fn bootstrap_state(
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
     let revision = database::stored_revision(&**backend)?.0;
-    let (parent, safe) = recorded_origin(file, revision)?;
+    let parent = file.file().timeline()?;
+    let safe = safe_revision(&**backend, file, bump)?;
     let bump = bump.or(safe.map(|safe| safe.abs_diff(revision))).unwrap_or(0);
     database::set_timeline(&**backend, &parent.fork(revision, ForkCause::Restored(bump)))?;
     if bump > 0 && database::bump_revision(&**backend, bump)?.is_none() {
@@ -334,21 +350,16 @@ pub(super) fn bootstrap_state(
     Ok(machine)
 }
 
-/// Returns the timeline of `file`, and the safe revision that it records for data at `revision`.
-pub(super) fn recorded_origin(
+/// Returns the safe revision that `file` records for the data that was loaded from it, unless an
+/// explicit `bump` overrides it.
+fn safe_revision(
+    backend: &dyn Backend,
     file: &BoltDatabase,
-    revision: i64,
-) -> Result<(Timeline, Option<i64>), Error> {
-    let timeline = file.file().timeline()?;
-    let recorded = file.file().safe_revision()?.filter(|recorded| recorded.applies_to(revision));
-    // Each run of `backup restore` chooses another safe revision, and only timelines keep members
-    // at different revisions apart. So give a file without a timeline its own.
-    Ok(match recorded {
-        Some(SafeRevision { safe, .. }) => {
-            (timeline.or_id(TimelineId(safe.cast_unsigned())), Some(safe))
-        }
-        None => (timeline, None),
-    })
+    bump: Option<u64>,
+) -> Result<Option<i64>, Error> {
+    let revision = database::stored_revision(backend)?.0;
+    let recorded = file.file().safe_revision()?;
+    Ok(recorded.filter(|it| bump.is_none() && it.applies_to(revision)).map(|it| it.safe))
 }
 
 /// Applies an entry that raises the command level, so that releases without that level reject the

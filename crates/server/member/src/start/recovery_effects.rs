@@ -9,11 +9,9 @@ use config::Error;
 use datadir::random_id;
 use futures_util::future::join_all;
 use lifecycle::force::{ForceFlag, RecoveryInputs};
-use lifecycle::source_cluster::{RESPONSE_TIMEOUT, SourceResponse, SourceRound};
+use lifecycle::source_cluster::{RESPONSE_TIMEOUT, SourceResponse};
 use lifecycle::{Effect, Event};
-use tls::ConnectError;
 use tokio::time::timeout;
-use urls::Url;
 
 use crate::context::MemberContext;
 use crate::{peer_client, timelines};
@@ -56,28 +54,17 @@ pub(super) async fn find_timelines(ctx: &MemberContext, urls: Vec<String>) -> Re
     Ok(Event::TimelinesFound { reports, restored })
 }
 
-/// Asks the voters at `urls` concurrently.
+/// Asks the voters at `urls` concurrently, and omits those that do not respond in time.
 pub(super) async fn ask_source_cluster(ctx: &MemberContext, urls: Vec<String>) -> Event {
     let dialer = &ctx.dialer();
-    let ask = async |url: &String| {
-        let report = peer_client::fetch_timeline(url, dialer).await?;
+    let ask = async |url: String| {
+        let report = peer_client::fetch_timeline(&url, dialer).await?;
         let membership = peer_client::fetch_membership(&[url.parse().ok()?], dialer).await?;
         let (timeline, has_leader) = (report.timeline, report.has_leader);
-        Some(SourceResponse { url: url.clone(), timeline, has_leader, members: membership.members })
+        Some(SourceResponse { url, timeline, has_leader, members: membership.members })
     };
-    let if_stopped = async |text: &String| {
-        let url: Url = text.parse().ok()?;
-        let error = dialer.connector.connect_url(&url, None).await.err()?;
-        ConnectError::of(&error).is_refused().then(|| text.clone())
-    };
-    let (responses, stopped) = tokio::join!(
-        join_all(urls.iter().map(|url| timeout(RESPONSE_TIMEOUT, ask(url)))),
-        join_all(urls.iter().map(|url| timeout(RESPONSE_TIMEOUT, if_stopped(url))))
-    );
-    Event::SourceResponded(SourceRound {
-        responses: responses.into_iter().flatten().flatten().collect(),
-        stopped: stopped.into_iter().flatten().flatten().collect(),
-    })
+    let responses = join_all(urls.into_iter().map(|url| timeout(RESPONSE_TIMEOUT, ask(url)))).await;
+    Event::SourceResponded(responses.into_iter().flatten().flatten().collect())
 }
 
 pub(super) async fn check_quorum_lost(ctx: &MemberContext) -> Event {
