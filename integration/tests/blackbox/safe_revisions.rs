@@ -245,6 +245,13 @@ fn members_form_a_cluster_only_from_files_with_the_same_safe_revision() {
     cluster.members[2].start();
     cluster.check_same_data();
 
+    // An empty member with the flags of the restore still recognizes a raised one.
+    cluster.members.iter_mut().for_each(Member::kill);
+    restore(&mut cluster.members[0], &etcdutl, &first, &listing, &[]);
+    cluster.members[0].spawn();
+    crate::timelines::wipe_and_use_default_token(&mut cluster.members[2]);
+    cluster.members[2].fail_to_start(&["this member has started empty"]);
+
     for member in &mut cluster.members {
         restore(member, &etcds_etcdutl, &first, &listing, &[]);
     }

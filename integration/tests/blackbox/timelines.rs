@@ -319,7 +319,7 @@ fn restore_with(servers: &[&Server]) -> Cluster {
 
 /// Wipes a member and removes its cluster token, so that it bootstraps with the same IDs as the
 /// restored members.
-fn wipe_and_use_default_token(member: &mut Member) {
+pub(crate) fn wipe_and_use_default_token(member: &mut Member) {
     member.wipe();
     member.remove_flags("--initial-cluster-token");
 }

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use backend::Backend;
 use bolt::digest;
+use lifecycle::bootstrap_check::raised_cluster_id;
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::source_cluster::SourceCluster;
 use raftlog::Identity;
@@ -180,11 +181,10 @@ impl SnapshotRestore {
         (mut identity, members): (Identity, &Members),
         (stores, target): (&ChosenStores, &TargetDir),
     ) -> Result<RestoredMember, Error> {
-        // Other tools ignore the safe revision, and each run of `backup restore` chooses another.
-        // Members at different revisions must not form a cluster, and every release of etcd and
-        // etcdd refuses a peer with another cluster ID.
         let safe_revision = safe_revision(&*backend, file, self.bump)?;
-        identity.cluster.0 ^= safe_revision.unwrap_or(0).cast_unsigned();
+        if let Some(revision) = safe_revision {
+            identity.cluster = raised_cluster_id(identity.cluster, revision);
+        }
         let mut record = TimelineRecord::default();
         if members.current.len() == 1 {
             record.source = SourceCluster::of(&file.file().timeline()?, &file.file().members()?);
