@@ -27,9 +27,9 @@ pub struct Settings {
     /// Whether a client's certificate must be valid for the IP address that the client connects
     /// from. Certificates with neither DNS nor IP SANs are accepted from every address.
     pub checks_addresses: bool,
-    /// Whether the remote sides are peers, which accept this side by the same CAs and CRL. Files
-    /// that reject this side's own certificate then close no open connection.
-    pub is_for_peers: bool,
+    /// The host at which peers dial this side, if these settings are for peers. Changed files then
+    /// close no open connection unless this side could connect to itself with them.
+    pub own_peer_host: Option<String>,
     /// The enabled TLS versions and cipher suites.
     pub protocol: Protocol,
     /// Whether to skip the verification of server certificates when connecting as a client.

@@ -46,10 +46,11 @@ pub(crate) async fn monitor(
                 let subject = chain[0].names().subject;
                 // Such files are probably a mistake. If all members have them, then those that the
                 // files reject stay connected to each other, and so do those that they accept.
-                if rules.rejects_own_chain {
+                if let Some(own_error) = rules.own_rejection() {
                     warn!(
                         "subject" = %subject,
                         "error" = reason,
+                        "own-error" = own_error,
                         "keeping connections, because the TLS files reject this member too"
                     );
                 } else {

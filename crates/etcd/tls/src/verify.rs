@@ -8,6 +8,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
 use crate::parsed::{ParsedCertificate, hex};
@@ -115,10 +116,18 @@ pub(crate) struct CertificateRules {
     /// The serial numbers in the CRL file. Like etcd, this crate ignores the issuer when it
     /// compares them.
     crl_serials: Arc<BTreeSet<Vec<u8>>>,
-    /// Whether a peer with these rules would reject this side.
-    pub(crate) rejects_own_chain: bool,
+    own: Option<OwnCertificates>,
     revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// What a member presents to its peers.
+#[derive(Debug)]
+pub(crate) struct OwnCertificates {
+    /// The name that peers expect in the server certificate.
+    pub(crate) host: String,
+    pub(crate) server: Arc<CertifiedKey>,
+    pub(crate) client: Arc<CertifiedKey>,
 }
 
 /// Why a certificate was rejected.
@@ -149,16 +158,24 @@ impl CertificateRules {
             trust_store,
             allowed: settings.allowed.clone(),
             crl_serials,
-            rejects_own_chain: false,
+            own: None,
             revocations: Revocations::default(),
             algorithms: settings.protocol.provider().signature_verification_algorithms,
         }
     }
 
-    /// Records whether these rules reject the chain that this side presents.
-    pub(crate) fn with_own_chain(self, chain: &[CertificateDer<'_>]) -> Self {
-        let chain = Vec::from_iter(chain.iter().flat_map(|der| ParsedCertificate::from_der(der)));
-        Self { rejects_own_chain: self.distrust(&chain).is_some(), ..self }
+    pub(crate) fn with_own_certificates(self, own: OwnCertificates) -> Self {
+        Self { own: Some(own), ..self }
+    }
+
+    /// Returns why a peer with these rules would now reject this side, if it would.
+    pub(crate) fn own_rejection(&self) -> Option<String> {
+        let OwnCertificates { host, server, client } = self.own.as_ref()?;
+        let roles = [(server, CertificateRole::Server(host)), (client, CertificateRole::Client)];
+        roles.into_iter().find_map(|(identity, role)| {
+            let (leaf, intermediates) = identity.cert.split_first()?;
+            self.check(leaf, intermediates, role, UnixTime::now()).err().map(|(_, it)| it.why)
+        })
     }
 
     pub(crate) fn with_revocations(self, revocations: &Revocations) -> Self {

@@ -51,7 +51,6 @@ pub(crate) fn peer_tls(
         server_name: (!domain.is_empty() && common.trusted.is_none()).then(|| domain.to_owned()),
         // etcd ignores the `--peer-cert-allowed-*` flags if no certificate is configured.
         allowed: if common.own.is_some() { names()? } else { Allowed::All },
-        is_for_peers: true,
         checks_addresses: !settings.bool("peer-skip-client-san-verification"),
         protocol: protocol.clone(),
         ..common

@@ -49,7 +49,10 @@ impl MemberTls {
                 "ignoring TLS cipher suites that etcdd does not support"
             );
         }
-        let (peers, peer_settings) = PortTls::for_peers(config, transport).open(config)?;
+        let own_peer_host = config.advertise_peer_urls.iter().next().map(|url| url.host().into());
+        let settings = tls::Settings { own_peer_host, ..config.peer_tls.clone() };
+        let peer_port = PortTls { settings: &settings, ..PortTls::for_peers(config, transport) };
+        let (peers, peer_settings) = peer_port.open(config)?;
         if peer_settings.own.is_some() {
             // Check the settings for outbound connections too, because the member dials peers whose
             // URLs may not be known yet.

@@ -142,19 +142,27 @@ async fn files_that_reject_a_members_own_certificate_close_no_peer_connection() 
     let (pki, new_ca) = (TestPki::new(), Authority::new("a new authority"));
     let settings = pki.valid_settings("own");
     let peer = chain(&pki.ca.certify(Subject::here("peer")));
-    let open = |is_for_peers| {
-        let acceptor = Acceptor::new(&Settings { is_for_peers, ..settings.clone() }, &[]);
+    let open = |own_peer_host| {
+        let acceptor = Acceptor::new(&Settings { own_peer_host, ..settings.clone() }, &[]);
         tokio::spawn(acceptor.monitor_trust());
         acceptor
     };
-    let (peer_port, client_port) = (open(true), open(false));
+    let (peer_port, client_port) = (open(Some("localhost".into())), open(None));
     let connection = peer_port.revocations().guard_chain((), &peer);
     pki.write("ca.pem", new_ca.certificate());
-    // By the second of these, the peer port has checked the file too.
-    for _ in 0..2 {
-        soon(client_port.revocations().guard_chain((), &peer).revoked()).await;
+    let check_stays_open = async || {
+        // By the second of these, the peer port has checked the files too.
+        for _ in 0..2 {
+            soon(client_port.revocations().guard_chain((), &peer).revoked()).await;
+        }
+        assert!(is_open(&connection));
+    };
+    check_stays_open().await;
+    let expired = Subject { is_expired: true, ..Subject::here("own") };
+    for defective in [expired, Subject { hosts: &["elsewhere"], ..Subject::here("own") }] {
+        new_ca.certify(defective).write(pki.directory(), "own");
+        check_stays_open().await;
     }
-    assert!(is_open(&connection));
     new_ca.certify(Subject::here("own")).write(pki.directory(), "own");
     soon(connection.revoked()).await;
 }

@@ -11,10 +11,7 @@ use crate::Config;
 fn tls_is_disabled_by_default() {
     let config = config(&[]);
     assert_eq!(config.client_tls, tls::Settings::default());
-    assert_eq!(
-        config.peer_tls,
-        tls::Settings { checks_addresses: true, is_for_peers: true, ..config.client_tls }
-    );
+    assert_eq!(config.peer_tls, tls::Settings { checks_addresses: true, ..config.client_tls });
 }
 
 #[test]
