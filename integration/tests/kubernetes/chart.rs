@@ -9,7 +9,7 @@ use std::process::Command;
 use std::thread;
 
 use integration::{Process, Release, Server, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::kubelet::REPOSITORY;
@@ -179,6 +179,44 @@ fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the
     cluster.run(&upgrade("tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt --wait"));
     cluster.retry(&as_root("own"));
     cluster.attempt(&as_root("sibling")).expect_err("only the own issuer is trusted");
+}
+
+#[test]
+fn an_upgrade_keeps_only_the_openings_of_the_present_objects() {
+    let cluster = ChartCluster::start();
+    for (kind, plural) in [("Certificate", "certificates"), ("Issuer", "issuers")] {
+        let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
+        let schema = json!({ "openAPIV3Schema": schema });
+        let version = json!({ "name": "v1", "served": true, "storage": true, "schema": schema });
+        let definition = json!({
+            "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "CustomResourceDefinition",
+            "metadata": { "name": format!("{plural}.cert-manager.io") },
+            "spec": {
+                "group": "cert-manager.io",
+                "scope": "Namespaced",
+                "names": { "kind": kind, "plural": plural },
+                "versions": [version],
+            },
+        });
+        std::fs::write(cluster.node.path("/run/crd.json"), definition.to_string()).unwrap();
+        cluster.run("kubectl apply --filename=/run/crd.json");
+    }
+    cluster.run("kubectl wait crd --all --for=condition=Established");
+    let helm = |values: &str| {
+        cluster.attempt(&format!("helm upgrade --install etcd {CHART} --no-hooks --set={values}"))
+    };
+    let company = "tls.certManager.enabled=true,tls.certManager.issuerRef.name=company";
+    helm("tls.certManager.enabled=true").expect("it has its own CA");
+    assert!(helm(company).expect_err("the issuer is new").contains("any CA below its root"));
+    helm(&format!("{company},tls.certManager.issuerIsRoot=true")).expect("it is a root");
+    helm(company).expect("the members trust that issuer already");
+    helm(&format!("{company},tls.trustBundle.configMap=issuer")).expect("it has a bundle");
+    assert!(helm(company).expect_err("the bundle is gone").contains("any CA below its root"));
+
+    cluster.run("kubectl delete statefulset etcd");
+    cluster.run(&format!("kubectl delete pods {MEMBERS} --ignore-not-found"));
+    assert!(helm("replicas=3").expect_err("it would open").contains("--set insecure=true"));
 }
 
 #[test]

@@ -72,19 +72,23 @@
     {{- end }}
   {{- end }}
 {{- end }}
-{{- /* An upgrade may keep the openings of its release. Releases up to 0.1.5 have recorded none. */}}
+{{- /* An upgrade may keep the openings that the present StatefulSet has. A dry run cannot see it. */}}
 {{- $openings := include "etcdd.openings" . | fromJsonArray }}
-{{- /* An upgrade that enables a subchart starts a new cluster. A dry run cannot tell. */}}
-{{- $hasVolume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
-{{- if and .Release.IsUpgrade (or $live $hasVolume (not (include "etcdd.seesCluster" .))) }}
-  {{- $kept := $openings }}
-  {{- range dig "spec" "template" "spec" "containers" list $live }}
-    {{- if regexMatch " --(client-cert-auth|root-password-file)" (join " " .command) }}
-      {{- $kept = without $kept "clients" }}
-    {{- end }}
+{{- if and .Release.IsUpgrade (not (include "etcdd.seesCluster" .)) }}
+  {{- $openings = list }}
+{{- else if $live }}
+  {{- $command := join " " (first $live.spec.template.spec.containers).command }}
+  {{- if not (regexMatch " --(client-cert-auth|root-password-file)" $command) }}
+    {{- $openings = without $openings "clients" }}
   {{- end }}
-  {{- range dig "metadata" "annotations" "etcdd/openings" (toJson $kept) $live | fromJsonArray }}
-    {{- $openings = without $openings . }}
+  {{- if not (contains " --peer-client-cert-auth" $command) }}
+    {{- $openings = without $openings "peers" }}
+  {{- end }}
+  {{- if and (has "issuer" $openings) (not (contains "=/etc/etcdd/trust/" $command)) }}
+    {{- $certificate := lookup "cert-manager.io/v1" "Certificate" .Release.Namespace (printf "%s-%s" $name (first $tls.managed)) }}
+    {{- if eq (dig "spec" "issuerRef" "name" "" $certificate) $tls.certManager.issuerRef.name }}
+      {{- $openings = without $openings "issuer" }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- if and (without $openings "issuer") (not .Values.insecure) }}

@@ -12,7 +12,6 @@ metadata:
   annotations:
     etcdd/chart: {{ quote .Template.BasePath }}
     etcdd/founders: {{ include "etcdd.founders" . }}
-    etcdd/openings: {{ include "etcdd.openings" . | quote }}
     etcdd/size: {{ include "etcdd.voters" . }} of {{ .Values.replicas }}
 spec:
   replicas: {{ .Values.replicas }}
