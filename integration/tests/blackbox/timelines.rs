@@ -319,7 +319,7 @@ fn restore_with(servers: &[&Server]) -> Cluster {
 
 /// Wipes a member and removes its cluster token, so that it bootstraps with the same IDs as the
 /// restored members.
-pub(crate) fn wipe_and_use_default_token(member: &mut Member) {
+fn wipe_and_use_default_token(member: &mut Member) {
     member.wipe();
     member.remove_flags("--initial-cluster-token");
 }
@@ -355,6 +355,20 @@ fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
     restored.spawn();
     restored.wait_for_log(&["ignoring a peer that was not restored"]);
     restored.wait_for_log(&["not serving clients yet", "waiting for a leader"]);
+}
+
+#[test]
+fn the_only_copy_is_saved_next_to_an_emptied_majority() {
+    let mut cluster = start(&[]);
+    cluster.members[0].pause();
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    cluster.members[1..].iter_mut().for_each(Member::wipe);
+    cluster.start_members(&[1, 2]);
+    cluster.members[0].resume();
+    cluster.members[0].wait_for_log(&[CONFLICT]);
+    let file = cluster.path().join("rescued");
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
 }
 
 #[test]

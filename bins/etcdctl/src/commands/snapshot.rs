@@ -7,6 +7,7 @@ use client::{Client, Code, Consistency, Error, Get};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use go::{format_duration, format_size};
+use proto::etcdserverpb::ResponseHeader;
 use serde_json::Value;
 use tokio::time::timeout;
 use urls::EndpointTarget;
@@ -108,10 +109,11 @@ async fn catch_up(
     Err(CliFailure::new(ExitKind::Error, message))
 }
 
-/// Returns the client URL of another member of this cluster that serves a linearizable read.
+/// Returns the client URL of another member of this cluster that serves a linearizable read. A
+/// quorum at a lower revision does not count, because it has lost data that this member has.
 async fn find_member_with_quorum(client: &Client, settings: &GlobalSettings) -> Option<String> {
     let list = client.members(Consistency::Serializable).await.ok()?;
-    let own = list.header?;
+    let own = client.status().await.ok()?.header?;
     let is_encrypted = |url: &str| {
         EndpointTarget::parse(url, settings.tls.is_some())
             .is_ok_and(|target| target.uri.starts_with("https://"))
@@ -123,7 +125,8 @@ async fn find_member_with_quorum(client: &Client, settings: &GlobalSettings) -> 
         .filter(|url| is_encrypted(url) || !is_encrypted(&settings.endpoints[0]))
         .map(async |url| {
             let other = client.separate(vec![url.clone()]).ok()?;
-            (read_linearizably(&other).await.ok()? == own.cluster_id).then_some(url)
+            let theirs = read_linearizably(&other).await.ok()?;
+            (theirs.cluster_id == own.cluster_id && theirs.revision >= own.revision).then_some(url)
         })
         .collect();
     loop {
@@ -133,10 +136,10 @@ async fn find_member_with_quorum(client: &Client, settings: &GlobalSettings) -> 
     }
 }
 
-/// Makes a linearizable read, and returns the ID of the cluster that has served it.
-async fn read_linearizably(client: &Client) -> Result<u64, Error> {
+/// Makes a linearizable read, and returns the header of its response.
+async fn read_linearizably(client: &Client) -> Result<ResponseHeader, Error> {
     let response = client.get(Get::new("health").count_only()).await?;
-    Ok(response.header.unwrap_or_default().cluster_id)
+    Ok(response.header.unwrap_or_default())
 }
 
 /// Downloads a snapshot to `file`, and returns the member's storage version.
