@@ -68,6 +68,8 @@ fn kubernetes_objects_move_to_a_lower_revision_only_on_request() {
     import(&old, "--", &export, "2 unchanged");
     import(&new, "--", &old.run(&["export", "/app/"]), "1 created");
     import(&new, "--allow-lower-revision", &export, "1 created, 0 updated, 1 unchanged");
+    old.run(&["put", "/registry/service/node", "10.0.0.1:80"]);
+    import(&new, "--", &old.run(&["export", "/registry/service/"]), "1 created");
 }
 
 #[test]

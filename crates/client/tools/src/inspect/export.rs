@@ -7,7 +7,7 @@ use client::Error;
 
 use super::cursor::{KeyCursor, RevisionView};
 use super::error::KeyReadError;
-use super::kubernetes::is_object;
+use super::kubernetes::has_object_format;
 use super::lines::{ExportRecord, ExportedLease};
 
 /// The maximum number of cached lease TTLs. A full cache takes a few megabytes.
@@ -38,7 +38,7 @@ impl<'a> Export<'a> {
     pub async fn next(&mut self) -> Result<Option<ExportRecord>, KeyReadError> {
         let Some(record) = self.cursor.next().await? else { return Ok(None) };
         let lease = if record.lease == 0 { None } else { Some(self.lease(record.lease).await?) };
-        let revision = is_object(&record.key, &record.value).then(|| self.view.revision());
+        let revision = has_object_format(&record.value).then(|| self.view.revision());
         Ok(Some(ExportRecord { key: record.key, value: record.value, lease, revision }))
     }
 

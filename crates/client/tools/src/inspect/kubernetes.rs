@@ -60,8 +60,13 @@ struct CustomResource {
 /// Returns whether a key belongs to Kubernetes. The API server's watch cache assumes that each
 /// revision changes one object, so such keys must not share a transaction.
 pub(super) fn is_object(key: &[u8], value: &Bytes) -> bool {
-    key.starts_with(KEY_PREFIX)
-        || VALUE_PREFIXES.iter().any(|prefix| value.starts_with(prefix))
+    key.starts_with(KEY_PREFIX) || has_object_format(value)
+}
+
+/// Returns whether a value is in one of the API server's formats. Other applications use its key
+/// prefix too.
+pub(super) fn has_object_format(value: &Bytes) -> bool {
+    VALUE_PREFIXES.iter().any(|prefix| value.starts_with(prefix))
         || describe_object(value).is_some()
 }
 
