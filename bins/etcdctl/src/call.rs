@@ -206,6 +206,7 @@ pub(crate) fn new_client(
         keep_alive_timeout: settings.keep_alive_timeout,
         receive_bytes_max: settings.receive_bytes_max,
         send_bytes_max: settings.send_bytes_max,
+        uses_https_proxy: true,
     };
     let _on_runtime = runtime.enter();
     Client::new(options).map_err(client_failure)

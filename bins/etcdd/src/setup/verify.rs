@@ -71,6 +71,8 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
         Err(_) => {
             let options = client::Options {
                 tls: Some(root_tls.clone()),
+                // The member runs on this machine, and a proxy may be meant for its bucket.
+                uses_https_proxy: false,
                 ..client::Options::new(config.advertise_client_urls.to_strings())
             };
             let list_members =

@@ -41,6 +41,8 @@ pub struct Options {
     pub receive_bytes_max: usize,
     /// The maximum size of a sent message, in bytes.
     pub send_bytes_max: usize,
+    /// Whether to connect through the proxy in `HTTPS_PROXY`, if that is set.
+    pub uses_https_proxy: bool,
 }
 
 impl Options {
@@ -56,6 +58,7 @@ impl Options {
             keep_alive_timeout: Duration::from_secs(6),
             receive_bytes_max: i32::MAX as usize,
             send_bytes_max: 2 << 20,
+            uses_https_proxy: true,
         }
     }
 }

@@ -110,11 +110,13 @@ impl Pool {
             });
         }
         let settings = options.tls.clone().unwrap_or_default();
-        let connector = match common_name {
+        let mut connector = match common_name {
             CommonNamePolicy::Allowed => Connector::new(&settings, &[b"h2"]),
             CommonNamePolicy::Refused => Connector::anonymous(&settings, &[b"h2"]),
         };
-        let mut connector = connector.with_proxy_of_environment();
+        if options.uses_https_proxy {
+            connector = connector.with_proxy_of_environment();
+        }
         if let Some(timeout) = unless_zero(options.connect_timeout) {
             connector = connector.with_connect_timeout(timeout);
         }
