@@ -245,7 +245,8 @@ impl DisasterRun<'_> {
             restore_sites: Default::default(),
             force,
         };
-        let (host, has_one_peer) = (&self.hosts[at], self.disk(at).voters.len() == 2);
+        let (host, voters) = (&self.hosts[at], &self.disk(at).voters);
+        let has_one_peer = voters.len() == 2 && voters.contains(&at);
         let process = MemberProcess {
             run_id: self.random.next(),
             backup_timer: Default::default(),
