@@ -257,7 +257,7 @@ pub(crate) fn restore(args: &ParsedArgs) -> Result<(), CliFailure> {
             "raised the revision, and compacted the history; --bump-revision=0 keeps both";
         log_values(message, &[("revision", json!(revision))]);
     }
-    log_members(&restore, restored)?;
+    log_members(restored);
     log_values("restored snapshot", &fields);
     Ok(())
 }
@@ -299,12 +299,8 @@ fn restore_into_journal(
 }
 
 /// Logs the members of the new cluster. Scripts read the new member IDs from these lines.
-fn log_members(
-    restore: &SnapshotRestore,
-    restored: etcd::RestoredMember,
-) -> Result<(), CliFailure> {
-    let (_, members) = restore.members()?;
-    for (id, member) in members.current {
+fn log_members(restored: etcd::RestoredMember) {
+    for (id, member) in restored.members.current {
         let fields = [
             ("cluster-id", json!(restored.cluster.to_string())),
             // etcd logs these lines before it knows its own member ID.
@@ -315,7 +311,6 @@ fn log_members(
         ];
         log_values("added member", &fields);
     }
-    Ok(())
 }
 
 /// Returns the only argument as a path, or `None` unless there is exactly one.

@@ -25,7 +25,7 @@ use core::time::Duration;
 
 use state::{Member, Version};
 use tracing::{info, warn};
-use units::{ClusterId, NodeId};
+use units::NodeId;
 
 use crate::facts::{MemberView, Membership, StartFlags};
 use crate::peer_versions::{self, IncompatiblePeer, ProbedPeer};
@@ -166,9 +166,7 @@ impl BootstrapCheck {
     ) -> Vec<Effect> {
         let (local_id, mut effects) = (view.identity.node, Vec::new());
         for (peer, membership) in responses {
-            let own_cluster = view.identity.cluster;
-            let if_raised = membership.first_revision.map(|it| raised_cluster_id(own_cluster, it));
-            if membership.cluster != own_cluster && Some(membership.cluster) != if_raised {
+            if membership.cluster != view.identity.cluster {
                 continue;
             }
             if !membership.has_run(local_id) {
@@ -238,14 +236,4 @@ impl BootstrapCheck {
         }
         None
     }
-}
-/// Returns the ID of a cluster whose flags give `cluster`, and whose restore has raised it to a
-/// [safe revision](recovery::safe_revision).
-///
-/// Other tools ignore that revision, and each run of `backup restore` chooses another. Members at
-/// different revisions must not form a cluster, and every release of etcd and etcdd refuses a peer
-/// with another cluster ID.
-#[must_use]
-pub fn raised_cluster_id(cluster: ClusterId, safe_revision: i64) -> ClusterId {
-    ClusterId(cluster.0 ^ safe_revision.cast_unsigned())
 }

@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 
 use backend::Backend;
 use bolt::digest;
-use lifecycle::bootstrap_check::raised_cluster_id;
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::source_cluster::SourceCluster;
 use raftlog::Identity;
@@ -99,11 +98,13 @@ enum InitialClusterError {
 }
 
 /// What a [`SnapshotRestore`] has written.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct RestoredMember {
     /// The ID of the new cluster.
     pub cluster: ClusterId,
+    /// Its members.
+    pub members: Members,
     /// The revision that the file records, if the restore has raised to it.
     pub safe_revision: Option<i64>,
 }
@@ -147,7 +148,7 @@ impl SnapshotRestore {
         stores: &ChosenStores,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<RestoredMember, Error> {
-        let (identity, members) = self.members()?;
+        self.members()?;
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;
         let is_new = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
@@ -155,7 +156,7 @@ impl SnapshotRestore {
         let target = TargetDir::create(&self.data_dir, &[])?;
         let written = target.undo_on_error(|| {
             let backend = file.load(&database, (stores, &target), on_progress)?;
-            self.write((backend, &database), (identity, &members), (stores, &target))
+            self.write((backend, &database), (stores, &target))
         });
         if written.is_err() {
             // Remove the parents that this call created, unless another process has used them.
@@ -178,18 +179,20 @@ impl SnapshotRestore {
     fn write(
         &self,
         (backend, file): (Arc<dyn Backend>, &BoltDatabase),
-        (mut identity, members): (Identity, &Members),
         (stores, target): (&ChosenStores, &TargetDir),
     ) -> Result<RestoredMember, Error> {
         let safe_revision = safe_revision(&*backend, file, self.bump)?;
-        if let Some(revision) = safe_revision {
-            identity.cluster = raised_cluster_id(identity.cluster, revision);
-        }
+        // Other tools ignore the safe revision, and each run of `backup restore` chooses another.
+        // Members at different revisions must not form a cluster, so the revision is part of the
+        // token. Every release of etcd and etcdd keeps members with different tokens apart.
+        let suffix = safe_revision.map(|revision| format!("+{revision}")).unwrap_or_default();
+        let (identity, members) =
+            Self { token: format!("{}{suffix}", self.token), ..self.clone() }.members()?;
         let mut record = TimelineRecord::default();
         if members.current.len() == 1 {
             record.source = SourceCluster::of(&file.file().timeline()?, &file.file().members()?);
         }
-        let machine = bootstrap_state(&backend, file, members, self.bump)?;
+        let machine = bootstrap_state(&backend, file, &members, self.bump)?;
         backend.sync()?;
         let default_log_dir = || target.member.join(log_dir_name(&stores.names.log));
         let log_dir = self.wal_dir.clone().unwrap_or_else(default_log_dir);
@@ -211,7 +214,7 @@ impl SnapshotRestore {
             .and_then(|()| write_state_files(&target.member, &log_dir, applied, &record));
         let finished = written.and_then(|()| target.finish(&stores.names));
         finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))?;
-        Ok(RestoredMember { cluster: identity.cluster, safe_revision })
+        Ok(RestoredMember { cluster: identity.cluster, members, safe_revision })
     }
 
     /// Derives the IDs and the members from the flags. The error messages match etcd's.

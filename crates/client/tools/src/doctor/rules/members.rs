@@ -208,8 +208,7 @@ fn report_down(
         .with_members([member])
         .with_evidence([format!("{}: {reason}", member.client_urls.join(","))]);
     if reason.contains(STARTING_PREFIX) {
-        let advice = "check the member's log for a cause, such as too little disk space; the \
-            member needs no restart, because it serves clients once the wait is over";
+        let advice = "the member's log says what it waits for, and what to do";
         return report
             .findings
             .push(finding.with_advice(advice, status_command(&member.client_urls)));
