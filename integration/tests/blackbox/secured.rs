@@ -158,6 +158,31 @@ fn serve_clients_with_certificates(flags: &[&str]) {
 }
 
 #[test]
+fn removing_a_ca_closes_peer_connections_only_once_new_ones_work() {
+    let (certificates, new_ca) = (Certificates::new(), Authority::new("a new authority"));
+    let mut cluster = prepare(&certificates, 3, &[]);
+    cluster.start_all();
+    let names = Vec::from_iter(cluster.members.iter().map(|member| member.name.clone()));
+    for name in &names {
+        certificates.issue(&new_ca, name, Subject { hosts: &["elsewhere"], ..Subject::here(name) });
+    }
+    certificates.trust(&new_ca);
+    for member in &mut cluster.members {
+        member.wait_for_log(&["keeping connections that the TLS files distrust"]);
+        let line = member.process().wait_for_line("closed connections", Duration::ZERO);
+        line.expect_err("they are all that is left");
+    }
+    names.iter().for_each(|name| certificates.issue_for_member(&new_ca, name, name));
+    certificates.issue(&new_ca, "client", Subject::here("client"));
+    let has_closed = |member: &mut integration::Member| {
+        member.process().wait_for_line("closed connections", Duration::ZERO).is_ok()
+    };
+    harness::until("old connections are closed", || cluster.members.iter_mut().any(has_closed));
+    let (ctl, client) = (cluster.own_etcdctl(), certificates.client_flags("client"));
+    eventually(WAIT_MAX, "a write", || attempt(&ctl, &client, &["put", "key", "value"]));
+}
+
+#[test]
 fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     let certificates = Certificates::new();
     let list = certificates.path("revoked.crl");

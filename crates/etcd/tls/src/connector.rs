@@ -250,17 +250,7 @@ impl Connector {
     ///
     /// Returns an error if the host is unreachable.
     pub async fn connect_plain(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        self.connect_resolved(host, port, self.resolve(host, port).await).await
-    }
-
-    /// Connects without TLS to `host`, given the result of resolving it.
-    async fn connect_resolved(
-        &self,
-        host: &str,
-        port: u16,
-        addresses: io::Result<Vec<SocketAddr>>,
-    ) -> io::Result<TcpStream> {
-        let stream = match addresses {
+        let stream = match self.resolve(host, port).await {
             Ok(addresses) => self.connect_any(addresses, port).await,
             Err(error) => Err(error),
         };
@@ -383,23 +373,18 @@ impl Connector {
         proxy: Option<Intercept>,
         tls_host: Option<&str>,
     ) -> io::Result<Box<dyn Stream>> {
-        let Some(proxy) = proxy else {
-            return self.secure(self.connect_plain(host, port).await?, tls_host).await;
-        };
         // Each route includes the handshake, because some firewalls accept every TCP connection.
+        let direct = async { self.secure(self.connect_plain(host, port).await?, tls_host).await };
+        let Some(proxy) = proxy else { return direct.await };
         let proxied = async {
             let to_proxy = Self { proxy: ProxyRules::default(), ..self.clone() };
             self.secure(open_tunnel(to_proxy, &proxy, host, port).await?, tls_host).await
         };
-        if !self.proxy.prefers_direct {
-            return proxied.await;
+        if self.proxy.prefers_direct {
+            Box::pin(direct_or_proxied(direct, proxied)).await
+        } else {
+            proxied.await
         }
-        // Resolve first, because slow DNS says nothing about the route.
-        let addresses = self.resolve(host, port).await;
-        let direct = async {
-            self.secure(self.connect_resolved(host, port, addresses).await?, tls_host).await
-        };
-        Box::pin(direct_or_proxied(direct, proxied)).await
     }
 
     /// Performs the TLS handshake if there is a `tls_host`.

@@ -9,7 +9,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::sign::CertifiedKey;
 
 use crate::reloading::Reloading;
-use crate::verify::{CertificateRules, OwnCertificates};
+use crate::verify::CertificateRules;
 use crate::x509::TrustStore;
 use crate::{Error, Pair, Settings, read};
 
@@ -72,12 +72,6 @@ impl TlsFiles {
     /// Returns the rules for the remote side's certificate.
     pub(crate) fn rules(&self) -> Result<CertificateRules, Error> {
         let crl_serials = self.crl_serials.current()?;
-        let rules = CertificateRules::new(&self.settings, self.trust_store.current()?, crl_serials);
-        let Settings { own_peer_host, server_name, .. } = &self.settings;
-        let (Some(host), Some(own)) = (own_peer_host, &self.own) else { return Ok(rules) };
-        let server = own.current()?;
-        let client = self.client_identity()?.unwrap_or_else(|| Arc::clone(&server));
-        let host = server_name.as_ref().unwrap_or(host).clone();
-        Ok(rules.with_own_certificates(OwnCertificates { host, server, client }))
+        Ok(CertificateRules::new(&self.settings, self.trust_store.current()?, crl_serials))
     }
 }

@@ -43,6 +43,7 @@ mod acceptor;
 mod address;
 #[cfg(feature = "authority")]
 pub mod authority;
+mod close_approval;
 mod connect_error;
 mod connector;
 mod error;
@@ -72,6 +73,7 @@ pub use rustls;
 
 pub use self::acceptor::{Acceptor, HANDSHAKE_TIMEOUT, Rejected};
 pub use self::address::check_address;
+pub use self::close_approval::{CloseApproval, CloseRequests};
 pub use self::connect_error::{ConnectError, ConnectErrorKind};
 pub use self::connector::{Connector, Stream};
 pub use self::error::{Error, innermost};

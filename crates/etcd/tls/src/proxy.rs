@@ -20,7 +20,7 @@ use tower_service::Service;
 use crate::{ConnectError, ConnectErrorKind};
 
 /// How long a direct connection to a peer is tried alone, before the proxy is tried in parallel. It
-/// covers the handshakes between two continents, and leaves half of the default connect timeout.
+/// covers slow DNS or a distant peer, and leaves half of the default connect timeout.
 const DIRECT_HEAD_START: Duration = Duration::from_secs(1);
 
 /// The proxy settings of the environment. By default, there is no proxy.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use go::quote_each;
 
 use crate::Protocol;
+use crate::close_approval::CloseApproval;
 
 /// The TLS settings for either client or peer connections, which correspond to etcd's flags. The
 /// default has no certificates, and uses the system trust store.
@@ -27,9 +28,8 @@ pub struct Settings {
     /// Whether a client's certificate must be valid for the IP address that the client connects
     /// from. Certificates with neither DNS nor IP SANs are accepted from every address.
     pub checks_addresses: bool,
-    /// The host at which peers dial this side, if these settings are for peers. Changed files then
-    /// close no open connection unless this side could connect to itself with them.
-    pub own_peer_host: Option<String>,
+    /// If set, changed files close open connections only with this approval.
+    pub close_approval: Option<CloseApproval>,
     /// The enabled TLS versions and cipher suites.
     pub protocol: Protocol,
     /// Whether to skip the verification of server certificates when connecting as a client.

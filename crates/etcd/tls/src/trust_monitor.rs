@@ -16,6 +16,10 @@ use crate::verify::{CertificateRules, Distrust};
 /// How often the files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a refused [approval](crate::CloseApproval) holds. Deciding it takes new connections,
+/// whose failures are logged.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+
 /// Checks the connections in `revocations` against the rules that `load` returns, which are the
 /// same object as long as the files are unchanged.
 pub(crate) async fn monitor(
@@ -34,32 +38,31 @@ pub(crate) async fn monitor(
         }
         // A handshake that began before a change can end after it, so new chains are checked too.
         let chains = revocations.open_chains();
+        let mut distrusted = Vec::new();
         for (_, chain) in chains.iter().filter(|(id, _)| !checked.contains(id)) {
-            let reason = match rules.distrust(chain) {
-                Some(Distrust::Revoked) => Some("the certificate is revoked"),
+            match rules.distrust(chain) {
+                Some(Distrust::Revoked) => distrusted.push((chain, "the certificate is revoked")),
                 Some(Distrust::UnknownCa) if !revocations.spares(&chain[0]) => {
-                    Some("the certificate's CA is no longer trusted")
+                    distrusted.push((chain, "the certificate's CA is no longer trusted"));
                 }
-                _ => None,
-            };
-            if let Some(reason) = reason {
-                let subject = chain[0].names().subject;
-                // Such files are probably a mistake. If all members have them, then those that the
-                // files reject stay connected to each other, and so do those that they accept.
-                if let Some(own_error) = rules.own_rejection() {
-                    warn!(
-                        "subject" = %subject,
-                        "error" = reason,
-                        "own-error" = own_error,
-                        "keeping connections, because the TLS files reject this member too"
-                    );
-                } else {
-                    revocations.close(chain);
-                    warn!("subject" = %subject, "error" = reason, "closed connections");
-                }
+                _ => {}
             }
             // Checking signatures takes a while, and there can be thousands of chains.
             yield_now().await;
+        }
+        if let Some(approval) = rules.close_approval.as_ref().filter(|_| !distrusted.is_empty()) {
+            if !approval.is_granted().await {
+                sleep(REFUSAL_PAUSE).await;
+                continue;
+            }
+            if !load().is_some_and(|current| Arc::ptr_eq(&current, &rules)) {
+                continue;
+            }
+        }
+        for (chain, reason) in distrusted {
+            revocations.close(chain);
+            let subject = chain[0].names().subject;
+            warn!("subject" = %subject, "error" = reason, "closed connections");
         }
         checked = chains.iter().map(|(id, _)| *id).collect();
     }

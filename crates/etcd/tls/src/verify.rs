@@ -8,9 +8,9 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
+use crate::close_approval::CloseApproval;
 use crate::parsed::{ParsedCertificate, hex};
 use crate::revocations::Revocations;
 use crate::x509::{
@@ -116,18 +116,9 @@ pub(crate) struct CertificateRules {
     /// The serial numbers in the CRL file. Like etcd, this crate ignores the issuer when it
     /// compares them.
     crl_serials: Arc<BTreeSet<Vec<u8>>>,
-    own: Option<OwnCertificates>,
+    pub(crate) close_approval: Option<CloseApproval>,
     revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
-}
-
-/// What a member presents to its peers.
-#[derive(Debug)]
-pub(crate) struct OwnCertificates {
-    /// The name that peers expect in the server certificate.
-    pub(crate) host: String,
-    pub(crate) server: Arc<CertifiedKey>,
-    pub(crate) client: Arc<CertifiedKey>,
 }
 
 /// Why a certificate was rejected.
@@ -158,24 +149,10 @@ impl CertificateRules {
             trust_store,
             allowed: settings.allowed.clone(),
             crl_serials,
-            own: None,
+            close_approval: settings.close_approval.clone(),
             revocations: Revocations::default(),
             algorithms: settings.protocol.provider().signature_verification_algorithms,
         }
-    }
-
-    pub(crate) fn with_own_certificates(self, own: OwnCertificates) -> Self {
-        Self { own: Some(own), ..self }
-    }
-
-    /// Returns why a peer with these rules would now reject this side, if it would.
-    pub(crate) fn own_rejection(&self) -> Option<String> {
-        let OwnCertificates { host, server, client } = self.own.as_ref()?;
-        let roles = [(server, CertificateRole::Server(host)), (client, CertificateRole::Client)];
-        roles.into_iter().find_map(|(identity, role)| {
-            let (leaf, intermediates) = identity.cert.split_first()?;
-            self.check(leaf, intermediates, role, UnixTime::now()).err().map(|(_, it)| it.why)
-        })
     }
 
     pub(crate) fn with_revocations(self, revocations: &Revocations) -> Self {

@@ -65,6 +65,7 @@ mod log;
 mod member;
 mod parts;
 mod peer_client;
+mod peer_trust;
 mod root_password;
 mod security;
 mod serving;

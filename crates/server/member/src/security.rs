@@ -24,6 +24,8 @@ pub(crate) struct MemberTls {
     pub(crate) outbound_revocations: tls::Revocations,
     /// The TLS settings for peer connections, for any transport.
     pub(crate) peer_settings: tls::Settings,
+    /// The requests to close peer connections that changed files distrust.
+    pub(crate) close_requests: tokio::sync::Mutex<tls::CloseRequests>,
 }
 
 /// The TLS configuration of the client port or of the peer port. `name` is `client` or `peer`, as
@@ -49,8 +51,8 @@ impl MemberTls {
                 "ignoring TLS cipher suites that etcdd does not support"
             );
         }
-        let own_peer_host = config.advertise_peer_urls.iter().next().map(|url| url.host().into());
-        let settings = tls::Settings { own_peer_host, ..config.peer_tls.clone() };
+        let (approval, close_requests) = tls::CloseApproval::channel();
+        let settings = tls::Settings { close_approval: Some(approval), ..config.peer_tls.clone() };
         let peer_port = PortTls { settings: &settings, ..PortTls::for_peers(config, transport) };
         let (peers, peer_settings) = peer_port.open(config)?;
         if peer_settings.own.is_some() {
@@ -77,6 +79,7 @@ impl MemberTls {
             peers,
             outbound_revocations: tls::Revocations::default(),
             peer_settings,
+            close_requests: close_requests.into(),
         })
     }
 

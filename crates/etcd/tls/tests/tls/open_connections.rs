@@ -9,7 +9,7 @@ use harness::soon;
 use tls::authority::{Authority, Certified, Subject};
 use tls::rustls::pki_types::CertificateDer;
 use tls::rustls::pki_types::pem::PemObject;
-use tls::{Acceptor, Connector, Revocable, RevocationRules, Revocations, Settings};
+use tls::{Acceptor, CloseApproval, Connector, Revocable, RevocationRules, Revocations, Settings};
 
 use crate::fixture::{TestPki, run_handshake};
 
@@ -137,32 +137,19 @@ async fn a_damaged_bundle_does_not_hold_back_a_revocation() {
     soon(connection.revoked()).await;
 }
 
-#[tokio::test]
-async fn files_that_reject_a_members_own_certificate_close_no_peer_connection() {
-    let (pki, new_ca) = (TestPki::new(), Authority::new("a new authority"));
-    let settings = pki.valid_settings("own");
+#[tokio::test(start_paused = true)]
+async fn connections_that_need_an_approval_stay_open_until_it_is_granted() {
+    let (pki, (approval, mut requests)) = (TestPki::new(), CloseApproval::channel());
+    let settings = Settings { close_approval: Some(approval), ..pki.valid_settings("own") };
+    let acceptor = Acceptor::new(&settings, &[]);
     let peer = chain(&pki.ca.certify(Subject::here("peer")));
-    let open = |own_peer_host| {
-        let acceptor = Acceptor::new(&Settings { own_peer_host, ..settings.clone() }, &[]);
-        tokio::spawn(acceptor.monitor_trust());
-        acceptor
-    };
-    let (peer_port, client_port) = (open(Some("localhost".into())), open(None));
-    let connection = peer_port.revocations().guard_chain((), &peer);
-    pki.write("ca.pem", new_ca.certificate());
-    let check_stays_open = async || {
-        // By the second of these, the peer port has checked the files too.
-        for _ in 0..2 {
-            soon(client_port.revocations().guard_chain((), &peer).revoked()).await;
-        }
+    let connection = acceptor.revocations().guard_chain((), &peer);
+    pki.write("ca.pem", Authority::new("a new authority").certificate());
+    tokio::spawn(acceptor.monitor_trust());
+    for decision in [false, false, true] {
+        let request = requests.recv().await.expect("the monitor runs");
         assert!(is_open(&connection));
-    };
-    check_stays_open().await;
-    let expired = Subject { is_expired: true, ..Subject::here("own") };
-    for defective in [expired, Subject { hosts: &["elsewhere"], ..Subject::here("own") }] {
-        new_ca.certify(defective).write(pki.directory(), "own");
-        check_stays_open().await;
+        request.send(decision).expect("the monitor waits");
     }
-    new_ca.certify(Subject::here("own")).write(pki.directory(), "own");
     soon(connection.revoked()).await;
 }

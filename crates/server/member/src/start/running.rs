@@ -22,6 +22,7 @@ use super::{bootstrap_check, etcd_conversion};
 use crate::autopilot_tasks::AutopilotTasks;
 use crate::context::{MemberContext, OpenedStorage, PeerServices, run_blocking};
 use crate::failure::MemberFailure;
+use crate::peer_trust;
 use crate::serving::{MemberServers, start_peer_thread};
 use crate::timelines::{self, MonitorTask};
 
@@ -104,6 +105,7 @@ impl RunningMember {
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
         self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, ctx)?);
+        self.tasks.spawn(peer_trust::approve_closes(Arc::clone(ctx), self.handle.clone()));
         if let Some(check) = BootstrapCheck::new(ctx.start_flags(), pending.ignores_peers) {
             self.tasks.spawn(bootstrap_check::run(check, Arc::clone(ctx), self.handle.clone()));
         }
