@@ -19,6 +19,20 @@ fn convert(source: &Path, output: &Path, timeout: &str) -> Process {
     Process::spawn(&mut command, None)
 }
 
+#[test]
+fn a_converted_directory_keeps_its_fence() {
+    let mut cluster = Cluster::start(2);
+    crate::timelines::wait_for_timeline(&mut cluster);
+    crate::timelines::force_new_cluster(&mut cluster.members[0]);
+    cluster.members[1].wait_for_log(&[crate::timelines::FENCED]);
+    cluster.members.iter_mut().for_each(integration::Member::kill);
+    let output = cluster.path().join("converted");
+    let member = &mut cluster.members[1];
+    assert!(convert(&member.data_dir, &output, "1m").wait(WAIT_MAX).expect("it exits").success());
+    member.data_dir = output;
+    member.fail_to_start(&[crate::timelines::FENCED]);
+}
+
 /// The maximum number of attempts to kill a conversion before it completes. On a busy machine, the
 /// kill may come too late.
 const ATTEMPTS: usize = 10;

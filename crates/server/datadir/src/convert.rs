@@ -132,6 +132,7 @@ impl Conversion {
             )?;
             (summary, opened_log.repaired)
         };
+        target.copy_recovery_files(&member.root.join("member"))?;
         // Reopen the new directory, to verify what has actually reached the disk.
         let after = {
             let (opened_log, backend) = open_stores(&new_stores, &log, &engine)?;

@@ -57,6 +57,8 @@ pub(crate) const TIMELINE_FILE: &str = "timeline.json";
 pub(crate) const FENCED_FILE: &str = "fenced";
 pub(crate) const FORCE_TOKEN_FILE: &str = "forced";
 pub(crate) const FORCE_IDS_FILE: &str = "forced-ids";
+pub(crate) const RECOVERY_FILES: [&str; 4] =
+    [TIMELINE_FILE, FENCED_FILE, FORCE_TOKEN_FILE, FORCE_IDS_FILE];
 
 /// The name of the file in `member` that [`TimesFile`](crate::TimesFile) manages.
 pub(crate) const TIMES_FILE: &str = "times";

@@ -14,7 +14,7 @@ use home::LockableFile;
 
 use crate::Error;
 use crate::directory::{
-    DIR_MODE, StoreNames, io_error, sync_ancestors, sync_dir, write_placeholder,
+    DIR_MODE, RECOVERY_FILES, StoreNames, io_error, sync_ancestors, sync_dir, write_placeholder,
 };
 
 /// The name of the scratch directory. It is `proxy` so that etcd refuses the unfinished directory.
@@ -92,6 +92,18 @@ impl TargetDir {
     pub(crate) fn discard(&self) -> Result<(), Error> {
         self.clear()?;
         remove_tree(if self.root_existed { &self.member } else { &self.root })
+    }
+
+    /// Copies the fence and the record of forced starts from the `member` directory that this one
+    /// replaces.
+    pub(crate) fn copy_recovery_files(&self, member: &Path) -> Result<(), Error> {
+        for name in RECOVERY_FILES.into_iter().filter(|name| member.join(name).exists()) {
+            let copy = self.member.join(name);
+            let copied = fs::copy(member.join(name), &copy);
+            let synced = copied.and_then(|_| File::open(&copy)?.sync_all());
+            synced.map_err(|error| io_error("writing", &copy, &error))?;
+        }
+        Ok(())
     }
 
     /// Marks the directory as finished, and records the components that wrote it.
