@@ -12,7 +12,7 @@ const UNIT: &str = include_str!("../../../packaging/etcdd.service");
 fn the_unit_does_not_start_an_empty_member_on_a_bare_mount_point() {
     let directory = TempDir::new().expect("a temporary directory");
     let [disk, table] = ["disk", "fstab"].map(|name| directory.path().join(name));
-    let rows = ["/", "/dev", &disk.display().to_string()]
+    let rows = ["/", "/dev", &format!("{}/", disk.display())]
         .map(|point| format!("LABEL=data {point} ext4 nofail 0 0\n"));
     fs::create_dir(&disk).and_then(|()| fs::write(&table, rows.concat())).expect("it is writable");
     let mut checks = UNIT.lines().filter_map(|line| line.strip_prefix("ExecStartPre="));
@@ -24,6 +24,9 @@ fn the_unit_does_not_start_an_empty_member_on_a_bare_mount_point() {
     };
 
     assert!(!starts(&disk) && !starts(&disk.join("etcd")));
+    let link = directory.path().join("link");
+    std::os::unix::fs::symlink(disk.join("etcd"), &link).expect("it is writable");
+    assert!(!starts(&link));
     assert!(starts(&directory.path().join("disk2")), "no entry of the table contains it");
     assert!(starts(Path::new("/dev/etcd")), "its file system is mounted");
     fs::create_dir_all(disk.join("etcd/member")).expect("it is writable");
