@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Etcdctl, Process, WAIT_MAX, eventually};
+use integration::{Cluster, Etcdctl, Member, Process, WAIT_MAX, eventually};
 
 use crate::diversion::cluster_with_fault;
 
@@ -131,6 +131,17 @@ fn a_partitioned_member_is_saved_only_on_request_or_if_no_quorum_is_left() {
     cluster.members[2].kill();
     let (code, stderr) = save(&partitioned, "--consistency=l");
     assert!(code == Some(0) && stderr.contains("may be stale"), "{stderr}");
+}
+
+#[test]
+fn the_only_copy_is_saved_next_to_an_emptied_majority() {
+    let (mut cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
+    let survivor = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    fs::write(&cut, "").expect("the directory is writable");
+    cluster.members[1..].iter_mut().for_each(Member::kill);
+    cluster.members[1..].iter_mut().for_each(Member::wipe);
+    cluster.start_members(&[1, 2]);
+    survivor.run(&["snapshot", "save", &cluster.path().join("saved").to_string_lossy()]);
 }
 
 #[test]

@@ -358,20 +358,6 @@ fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
 }
 
 #[test]
-fn the_only_copy_is_saved_next_to_an_emptied_majority() {
-    let mut cluster = start(&[]);
-    cluster.members[0].pause();
-    cluster.members[1..].iter_mut().for_each(Member::kill);
-    cluster.members[1..].iter_mut().for_each(Member::wipe);
-    cluster.start_members(&[1, 2]);
-    cluster.members[0].resume();
-    cluster.members[0].wait_for_log(&[CONFLICT]);
-    let file = cluster.path().join("rescued");
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
-    etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
-}
-
-#[test]
 fn a_forced_copy_from_before_the_others_joined_does_not_fence_them() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     wait_for_timeline(&mut cluster);

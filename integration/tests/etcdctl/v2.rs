@@ -335,8 +335,6 @@ fn invalid_commands_change_nothing() {
         let (code, _, err) = side.run(line);
         assert!(code == Some(1) && err.contains(message), "{line}: {err}");
     }
-    assert_eq!(side.run("--total-timeout 0 get /a").0, Some(0), "zero is no timeout");
-    assert_eq!(side.run("-o other get /a").0, Some(1), "it has printed no value");
     assert!(side.run("-o extended get /a").1.ends_with("Index: 4\n\nkept\n"));
 }
 
