@@ -47,8 +47,7 @@ pub(super) fn check_grants(
     if user_roles.iter().any(|role| role == ROOT) {
         let user = &request.user;
         return reject(&format!(
-            "the user {user:?} has the root role, which allows all keys; choose another user, or \
-             first run `etcdctl user revoke-role {user} root`"
+            "the user {user:?} has the root role, which allows all keys; choose another user"
         ));
     }
     Ok(())

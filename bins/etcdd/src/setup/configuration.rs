@@ -114,8 +114,8 @@ impl ConfigLoader {
     /// set up ignores a command's flags. The value from the setup is accepted too, so that a
     /// container can rerun its command after an operator has edited the file.
     pub(super) fn check_saved(&self, flag: &str, value: &str) -> Result<(), String> {
-        if flag == "force-new-cluster-on" {
-            return Err(format!("this command takes --force-new-cluster instead of --{flag}"));
+        if ["force-new-cluster", "force-new-cluster-on"].contains(&flag) {
+            return Err("to force, this command takes --force-new-cluster without a value".into());
         }
         let (name, original) = (env_var_name(flag), self.directory.file(ORIGINAL_COPY));
         if self.setting(flag)?.unwrap_or_default() == value

@@ -105,7 +105,7 @@ fn a_line_that_the_member_would_not_get_stops_the_commands_and_the_member() {
     verify.args(["verify", "--dir"]).arg(a.file(""));
     check_exits(&mut verify, "ETCD_QUOTA_BACKEND_BYTE in etcdd.conf sets no flag");
     let force_on = ["join", "--", "--force-new-cluster-on=a"];
-    check_exits(&mut a.command(&force_on), "takes --force-new-cluster instead");
+    check_exits(&mut a.command(&force_on), "takes --force-new-cluster without");
     fs::write(&path, format!("{intact}ETCD_CONFIG_FILE=etcdd.yaml\n")).unwrap();
     check_exits(&mut a.command(&["join"]), "with ETCD_CONFIG_FILE");
 }
