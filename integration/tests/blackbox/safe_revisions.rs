@@ -244,6 +244,11 @@ fn members_form_a_cluster_only_from_files_with_the_same_safe_revision() {
     cluster.members[2].start();
     cluster.check_same_data();
 
+    // An empty member does not bootstrap, although its flags give other IDs.
+    cluster.members[2].kill();
+    cluster.members[2].wipe();
+    cluster.members[2].fail_to_start(&["this member has started empty"]);
+
     for member in &mut cluster.members {
         restore(member, &etcds_etcdutl, &first, &listing, &[]);
     }

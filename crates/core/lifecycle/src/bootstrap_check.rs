@@ -167,6 +167,13 @@ impl BootstrapCheck {
         let (local_id, mut effects) = (view.identity.node, Vec::new());
         for (peer, membership) in responses {
             if membership.cluster != view.identity.cluster {
+                // A restore with a new token or a raised revision has replaced the IDs that this
+                // member's flags give.
+                let was_restored = membership.first_revision.is_some_and(|it| it != EMPTY_REVISION);
+                let is_empty = view.revision == EMPTY_REVISION && !view.has_leader_entry();
+                if was_restored && is_empty && lists_own_url(&membership, view) {
+                    return alloc::vec![Effect::Stop(StopReason::NotRestored(peer))];
+                }
                 continue;
             }
             if !membership.has_run(local_id) {
@@ -236,4 +243,11 @@ impl BootstrapCheck {
         }
         None
     }
+}
+
+/// Returns whether `membership` has a member at one of the local member's peer URLs.
+fn lists_own_url(membership: &Membership, view: &MemberView) -> bool {
+    let own = view.members.current.get(&view.identity.node);
+    let mut listed = membership.members.iter().flat_map(|member| &member.peer_urls);
+    own.is_some_and(|own| listed.any(|url| own.peer_urls.contains(url)))
 }

@@ -230,9 +230,9 @@ impl RecoveryInputs {
         };
         // The peer URL has changed, so the data was either copied or moved. A copy must start its
         // own timeline, but a moved member must not remove its peers. Forcing is right in both
-        // cases only if there are no other voters.
+        // cases only if there are no other voters. Without a timeline, none are recorded.
         if *peer_urls != self.peer_urls {
-            return if self.timeline.voters.is_empty() {
+            return if self.timeline.voters.is_empty() && !self.timeline.timeline.is_unknown() {
                 Ok((ForceTiming::Immediately, self.new_token()))
             } else {
                 Err(ForceRefusal::OtherPeerUrl(token.clone()))

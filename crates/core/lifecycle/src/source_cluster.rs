@@ -67,10 +67,15 @@ impl SourceCluster {
         let is_own_voter = |member: &Member| {
             !member.is_learner && member.peer_urls.iter().any(|url| own_urls.contains(&&**url))
         };
-        let working =
-            responses.iter().find(|SourceResponse { timeline, has_leader, members, .. }| {
-                timeline.continues(self.timeline) && *has_leader && members.iter().any(is_own_voter)
-            });
+        let is_source = |response: &&SourceResponse| {
+            response.timeline.continues(self.timeline) && response.members.iter().any(is_own_voter)
+        };
+        let sources = Vec::from_iter(responses.iter().filter(is_source));
+        // A quorum without a leader is electing one, perhaps because this member was its leader.
+        let working = sources.iter().find(|response| {
+            let voters = response.members.iter().filter(|member| !member.is_learner).count();
+            response.has_leader || 2 * sources.len() > voters
+        });
         self.working_at = self.working_at.take().or(working.map(|it| it.url.clone()));
         self.working_at.clone()
     }
@@ -98,11 +103,12 @@ mod tests {
             let (peer_urls, name, client_urls) = (vec!["own".into()], String::new(), Vec::new());
             Member { id: 1, peer_urls, is_learner, name, client_urls }
         };
+        let other = Member { id: 2, peer_urls: vec!["other".into()], ..own(false) };
         [SourceResponse {
             url: "other".into(),
             timeline: timeline.parse().unwrap(),
             has_leader,
-            members: Vec::from_iter(is_learner.map(own)),
+            members: is_learner.map(own).into_iter().chain([other]).collect(),
         }]
     }
 
@@ -121,6 +127,12 @@ mod tests {
             let blocker = source().find_blocker(&["own"], &responses);
             assert_eq!(blocker.is_some(), is_blocked, "{responses:?}");
         }
+    }
+
+    #[test]
+    fn a_quorum_that_is_electing_a_leader_blocks_the_member() {
+        let [response] = response("a", false, Some(false));
+        assert!(source().find_blocker(&["own"], &[response.clone(), response]).is_some());
     }
 
     #[test]

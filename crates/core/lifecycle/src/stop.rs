@@ -150,7 +150,8 @@ pub enum StopReason {
     #[doc(hidden)]
     #[error(
         "member {0} was restored from a snapshot, but this member has started empty; move its \
-         data directory away, and restore the same snapshot here"
+         data directory away; then restore the same snapshot here if that cluster has not served \
+         yet, or else remove this member, and add it again"
     )]
     NotRestored(NodeId),
 }

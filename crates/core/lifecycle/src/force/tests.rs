@@ -58,3 +58,10 @@ fn a_damaged_record_does_not_make_a_leftover_flag_new() {
     assert!(inputs(Some(ForceFlag::default()), Some("")).decide(false).is_err());
     assert_eq!(inputs(None, Some("")).decide(false).unwrap().0, Never);
 }
+
+#[test]
+fn a_moved_member_without_a_record_of_its_voters_does_not_force() {
+    let mut inputs = inputs(Some(ForceFlag::default()), Some("t1 former"));
+    inputs.timeline = TimelineRecord::default();
+    assert!(inputs.decide(false).is_err());
+}

@@ -100,10 +100,11 @@ impl Lifecycle {
         }
         // A restore replaces the data directory, and with it the token that identifies
         // `--force-new-cluster` as a leftover. So check whether a peer has already recovered the
-        // cluster.
-        let recovered_peer = reports.iter().find(|(_, candidate)| {
-            candidate.has_leader && !candidate.timeline.ancestors.is_empty()
-        });
+        // cluster, or was restored and is about to elect its first leader.
+        let recovered_peer =
+            reports.iter().find(|(_, TimelineReport { has_leader, timeline, .. })| {
+                (*has_leader || timeline.id.is_none()) && !timeline.ancestors.is_empty()
+            });
         let recovered_peer =
             recovered_peer.filter(|_| self.flags.force_new && record.timeline.is_unknown());
         effects.extend(match recovered_peer {

@@ -40,7 +40,8 @@ impl DisasterRun<'_> {
         ensure!(
             !process.must_force_if_alone
                 || self.now - process.started_at < REPEATED_FLAG_TIMEOUT.as_secs(),
-            "machine {at} is alone, and ignores the force flag"
+            "machine {at} is alone among the voters {:?}, and ignores the force flag",
+            self.disk(at).voters
         );
         for peer in claimants {
             let is_superseded = self.successor_at(at, peer) == Some(ForkCause::Forced);
