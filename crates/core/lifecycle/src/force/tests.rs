@@ -50,6 +50,8 @@ fn a_start_is_refused_after_an_interrupted_force_or_at_another_peer_url() {
     let mut moved = inputs(Some(ForceFlag::default()), Some("t1 elsewhere"));
     assert_eq!(moved.decide(false), Err(ForceRefusal::OtherPeerUrl("t1".into())));
     moved.timeline.voters.clear();
+    assert!(moved.decide(false).is_err(), "without a timeline, no voters are recorded");
+    moved.timeline.timeline = "a".parse().unwrap();
     assert_eq!(moved.decide(false).unwrap().0, Immediately);
 }
 
@@ -57,11 +59,4 @@ fn a_start_is_refused_after_an_interrupted_force_or_at_another_peer_url() {
 fn a_damaged_record_does_not_make_a_leftover_flag_new() {
     assert!(inputs(Some(ForceFlag::default()), Some("")).decide(false).is_err());
     assert_eq!(inputs(None, Some("")).decide(false).unwrap().0, Never);
-}
-
-#[test]
-fn a_moved_member_without_a_record_of_its_voters_does_not_force() {
-    let mut inputs = inputs(Some(ForceFlag::default()), Some("t1 former"));
-    inputs.timeline = TimelineRecord::default();
-    assert!(inputs.decide(false).is_err());
 }
