@@ -117,8 +117,8 @@ pub enum AutopilotFlagError {
     NoRecipients,
     /// An environment variable or a file key with this name was meant to list the recipients.
     #[error(
-        "{0} has no effect, so backups would be plaintext; set ETCD_BACKUP_ENCRYPT_TO, or \
-         backup-encrypt-to if there is a --config-file"
+        "{0} has no effect, so backups would be plaintext; remove it if you want that; otherwise \
+         put a public key into ETCD_BACKUP_ENCRYPT_TO, or backup-encrypt-to in a --config-file"
     )]
     IgnoredRecipients(String),
     /// The SANs exceed this many bytes.
@@ -311,15 +311,16 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelled_variable_does_not_lead_to_plaintext_backups() {
-        for name in [
-            "ETCDD_BACKUP_ENCRYPT_TO",
-            "etcd_backup_encrypt_to",
-            "BACKUP_ENCRYPT_TO",
-            "ETCD_BACKUP_ENCRYPTO_TO",
+    fn an_empty_or_misspelled_variable_does_not_lead_to_plaintext_backups() {
+        for (name, value) in [
+            ("ETCD_BACKUP_ENCRYPT_TO", ""),
+            ("ETCDD_BACKUP_ENCRYPT_TO", "age1a"),
+            ("etcd_backup_encrypt_to", "age1a"),
+            ("BACKUP_ENCRYPT_TO", "age1a"),
+            ("ETCD_BACKUP_ENCRYPTO_TO", "age1a"),
         ] {
             let parse = |flags: &[&str]| {
-                let variables = [(name.into(), "age1a".into())];
+                let variables = [(name.into(), value.into())];
                 match parse(flags.iter().map(|flag| flag.to_string()), variables) {
                     Ok(Invocation::Run(settings)) => Config::from_settings(&settings),
                     other => panic!("{other:?}"),

@@ -47,7 +47,7 @@ pub struct RawSettings {
     /// The common names that are allowed in client certificates. Only a configuration file can set
     /// them.
     pub(crate) client_common_names: Vec<String>,
-    /// The names of all environment variables that have a value, with any prefix.
+    /// The names of all environment variables, with any prefix.
     pub(crate) env_var_names: Vec<String>,
     /// Messages to log once logging is initialized.
     pub notices: Vec<StartupNotice>,
@@ -167,8 +167,7 @@ pub fn parse(
             settings.apply_derived_defaults()?;
         }
     }
-    let with_values = environment.into_iter().filter(|(_, value)| !value.is_empty());
-    settings.env_var_names = with_values.map(|(name, _)| name).collect();
+    settings.env_var_names = environment.into_iter().map(|(name, _)| name).collect();
     settings.add_no_effect_notices();
     Ok(Invocation::Run(settings))
 }
