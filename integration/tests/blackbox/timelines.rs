@@ -358,6 +358,17 @@ fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
 }
 
 #[test]
+fn a_force_flag_is_refused_next_to_a_restored_member_that_has_no_leader_yet() {
+    let mut cluster = restore_with(&[Server::under_test(); 3]);
+    cluster.members[1].spawn();
+    cluster.members[1].wait_for_log(&["waiting for a leader"]);
+    cluster.members[0].add_flag(FORCE.into());
+    cluster.members[0].fail_to_start(&["omit --force-new-cluster"]);
+    cluster.members[0].start();
+    check_has_key(&cluster.members[1], "shared");
+}
+
+#[test]
 fn a_forced_copy_from_before_the_others_joined_does_not_fence_them() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     wait_for_timeline(&mut cluster);

@@ -54,6 +54,23 @@ async fn busy_and_idle_watches_end_when_their_user_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_watch_ends_although_its_user_is_soon_created_again() {
+    let (server, root, ann) = with_auth_enabled().await;
+    let mut responses = watch(&server, &caller_with_token(&ann), &["a"]).await;
+    let recreate = async {
+        let delete = AuthUserDeleteRequest { name: "ann".into() };
+        server.auth().user_delete(with_token(&root, delete)).await.expect("the user exists");
+        let (name, password) = ("ann".into(), "fresh".into());
+        let add = AuthUserAddRequest { name, password, ..Default::default() };
+        server.auth().user_add(with_token(&root, add)).await.expect("the name is free");
+        let grant = AuthUserGrantRoleRequest { user: "ann".into(), role: "root".into() };
+        server.auth().user_grant_role(with_token(&root, grant)).await.expect("both exist");
+        write(&server, &root, "a").await;
+    };
+    assert_denied(tokio::join!(next(&mut responses), recreate).0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_permission_cancels_only_the_watchers_that_need_it() {
     let (server, root, ann) = with_auth_enabled().await;
     let mut responses = watch(&server, &caller_with_token(&ann), &["a", "b"]).await;
