@@ -52,6 +52,8 @@ pub struct ForceFlag {
     /// Whether this start is one step of `etcdd join --force-new-cluster`. It then counts as
     /// interrupted until that command has finished its remaining steps.
     pub is_part_of_join: bool,
+    /// Whether only that command may force, because the member has a machine directory.
+    pub needs_join: bool,
 }
 
 /// The data directory's record of how earlier starts used the flag.
@@ -147,6 +149,13 @@ pub enum ForceRefusal {
          has moved, remove the flag; if this is a copy, add --force-new-cluster-again={0}"
     )]
     OtherPeerUrl(String),
+    /// Only `etcdd join` records that the other machines may return. Otherwise the autopilot takes
+    /// them for removed by an operator, and revokes them.
+    #[error(
+        "on a machine from `etcdd init`, remove the force flag from etcdd.conf, and run `etcdd \
+         join -- --force-new-cluster`"
+    )]
+    NeedsJoin,
     /// The cluster is still working, so it must not be forced. The text says where it is running,
     /// and how later starts treat the flag.
     #[error("{0}")]
@@ -202,6 +211,10 @@ impl RecoveryInputs {
             }
             None => (ForceTiming::Never, LastStart::WithoutFlag),
         };
+        let needs_join = |flag: &ForceFlag| flag.needs_join && !flag.is_part_of_join;
+        if timing == ForceTiming::Immediately && self.flag.as_ref().is_some_and(needs_join) {
+            return Err(ForceRefusal::NeedsJoin);
+        }
         Ok((timing, ForceRecord { last_start, used_ids }))
     }
 

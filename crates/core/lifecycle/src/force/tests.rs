@@ -60,3 +60,10 @@ fn a_damaged_record_does_not_make_a_leftover_flag_new() {
     assert!(inputs(Some(ForceFlag::default()), Some("")).decide(false).is_err());
     assert_eq!(inputs(None, Some("")).decide(false).unwrap().0, Never);
 }
+
+#[test]
+fn a_machine_from_init_forces_only_through_join_but_starts_with_a_leftover_flag() {
+    let flag = ForceFlag { needs_join: true, is_one_shot: true, ..ForceFlag::default() };
+    assert_eq!(inputs(Some(flag.clone()), None).decide(true), Err(ForceRefusal::NeedsJoin));
+    assert_eq!(inputs(Some(flag), Some("t1 own")).decide(true).unwrap().0, Never);
+}

@@ -31,6 +31,7 @@ pub(super) fn load_recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs
             token: cluster.force_again.clone(),
             id: cluster.force_id.clone(),
             is_part_of_join: cluster.force_has_more_steps,
+            needs_join: cluster.autopilot.machine_dir.is_some(),
         }),
         force: files.force_record()?,
         timeline: files.timeline()?,
