@@ -86,7 +86,7 @@ enum BoundSocket {
     Udp(Vec<UdpSocket>),
 }
 
-/// The addresses to which the URLs of a server are bound, keyed by their [`address`].
+/// The addresses to which the URLs of a server are bound, keyed by their own address.
 #[derive(Clone, Debug, Default)]
 pub struct BoundAddresses(BTreeMap<String, SocketAddr>);
 
