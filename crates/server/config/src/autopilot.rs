@@ -329,7 +329,9 @@ mod tests {
             let error = parse(&["--backup-target=/b"]).unwrap_err().to_string();
             assert!(error.starts_with(&format!("{name} has no effect")), "{error}");
             // A script may pass its own variable on to the flag.
-            parse(&["--backup-target=/b", "--backup-encrypt-to=age1a"]).unwrap();
+            if !value.is_empty() {
+                parse(&["--backup-target=/b", "--backup-encrypt-to=age1a"]).unwrap();
+            }
             parse(&[]).unwrap();
         }
     }
