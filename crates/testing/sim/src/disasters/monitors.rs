@@ -29,7 +29,9 @@ impl DisasterRun<'_> {
             own.voters.iter().copied().filter(|it| own.has_had_leader && has_removed(it)),
         );
         let has_live_peer = own.voters.iter().any(|peer| *peer != at && self.responds(at, *peer));
-        self.process_mut(at).must_force_if_alone &= !has_live_peer;
+        // A third voter can be added while the member waits.
+        let has_two_voters = own.voters.len() == 2;
+        self.process_mut(at).must_force_if_alone &= !has_live_peer && has_two_voters;
 
         let mut dialed = self.handle(at, self.observe(at))?;
         if !claimants.is_empty() && self.hosts[at].process.is_some() {
