@@ -310,28 +310,36 @@ mod tests {
         Config::from_flags(["--backup-target=/b"]).unwrap();
     }
 
+    fn parse_with_variable(flags: &[&str], name: &str, value: &str) -> Result<Config, String> {
+        match parse(flags.iter().map(|flag| flag.to_string()), [(name.into(), value.into())]) {
+            Ok(Invocation::Run(settings)) => {
+                Config::from_settings(&settings).map_err(|error| error.to_string())
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
     #[test]
-    fn an_empty_or_misspelled_variable_does_not_lead_to_plaintext_backups() {
-        for (name, value) in [
-            ("ETCD_BACKUP_ENCRYPT_TO", ""),
-            ("ETCDD_BACKUP_ENCRYPT_TO", "age1a"),
-            ("etcd_backup_encrypt_to", "age1a"),
-            ("BACKUP_ENCRYPT_TO", "age1a"),
-            ("ETCD_BACKUP_ENCRYPTO_TO", "age1a"),
+    fn an_empty_variable_does_not_lead_to_plaintext_backups() {
+        let parse = |flags| parse_with_variable(flags, "ETCD_BACKUP_ENCRYPT_TO", "");
+        let error = parse(&["--backup-target=/b"]).unwrap_err();
+        assert!(error.starts_with("ETCD_BACKUP_ENCRYPT_TO has no effect"), "{error}");
+        parse(&[]).unwrap();
+    }
+
+    #[test]
+    fn a_misspelled_variable_does_not_lead_to_plaintext_backups() {
+        for name in [
+            "ETCDD_BACKUP_ENCRYPT_TO",
+            "etcd_backup_encrypt_to",
+            "BACKUP_ENCRYPT_TO",
+            "ETCD_BACKUP_ENCRYPTO_TO",
         ] {
-            let parse = |flags: &[&str]| {
-                let variables = [(name.into(), value.into())];
-                match parse(flags.iter().map(|flag| flag.to_string()), variables) {
-                    Ok(Invocation::Run(settings)) => Config::from_settings(&settings),
-                    other => panic!("{other:?}"),
-                }
-            };
-            let error = parse(&["--backup-target=/b"]).unwrap_err().to_string();
+            let parse = |flags| parse_with_variable(flags, name, "age1a");
+            let error = parse(&["--backup-target=/b"]).unwrap_err();
             assert!(error.starts_with(&format!("{name} has no effect")), "{error}");
             // A script may pass its own variable on to the flag.
-            if !value.is_empty() {
-                parse(&["--backup-target=/b", "--backup-encrypt-to=age1a"]).unwrap();
-            }
+            parse(&["--backup-target=/b", "--backup-encrypt-to=age1a"]).unwrap();
             parse(&[]).unwrap();
         }
     }
