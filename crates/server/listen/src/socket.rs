@@ -86,7 +86,8 @@ enum BoundSocket {
     Udp(Vec<UdpSocket>),
 }
 
-/// The addresses to which the URLs of a server are bound, keyed by their own address.
+/// The addresses to which the URLs of a server are bound. A key is the network and address of a
+/// URL, such as `tcp localhost:0`.
 #[derive(Clone, Debug, Default)]
 pub struct BoundAddresses(BTreeMap<String, SocketAddr>);
 
