@@ -60,5 +60,5 @@ pub use pinned::PinnedLoad;
 pub use relay::Relay;
 pub use retry::{LEASE_EXPIRED, OTHER_LEADER, retry_if_flaky};
 pub use script::run_script;
-pub use tools::{Release, Server, Tools};
+pub use tools::{PREVIOUS_RELEASE, Server, Tools};
 pub use workload::Workload;

@@ -1,4 +1,4 @@
-//! Locates the binaries that tests run: the server under test, earlier releases of etcdd, and the
+//! Locates the binaries that tests run: the server under test, the previous release, and the
 //! tools that `integration/setup` installs.
 
 use std::path::{Path, PathBuf};
@@ -8,36 +8,8 @@ use std::{env, fs};
 
 use harness::installed;
 
-/// A release of etcdd. Later releases must read its data, and work in a cluster with it.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Release {
-    /// The release with data format 1.
-    V0_1_0,
-    /// The release with data format 2.
-    V0_1_1,
-    /// The release with data format 3.
-    V0_1_2,
-    /// The release with command level 10, `etcdd init` and encrypted backups.
-    V0_1_3,
-    /// The release with command level 12, timelines and the redo file.
-    V0_1_4,
-    /// The release with command level 13 and the backup ledger.
-    V0_1_5,
-}
-
-impl Release {
-    /// Returns the Git commit of the release.
-    pub fn commit(self) -> &'static str {
-        match self {
-            Self::V0_1_0 => "826e2c9",
-            Self::V0_1_1 => "93cde8e",
-            Self::V0_1_2 => "76e9acc",
-            Self::V0_1_3 => "f5305c9",
-            Self::V0_1_4 => "843b734",
-            Self::V0_1_5 => "d46400e",
-        }
-    }
-}
+/// The Git commit of the previous release, 0.1.5. Clusters upgrade from it one member at a time.
+pub const PREVIOUS_RELEASE: &str = "d46400e";
 
 /// A server binary: etcdd or upstream etcd.
 #[derive(Clone, Debug)]
@@ -69,14 +41,14 @@ impl Server {
         !String::from_utf8_lossy(&output.stderr).contains("is not compiled in")
     }
 
-    /// Returns the server of an earlier release: `COMMIT/etcdd` in the directory that
+    /// Returns the server of the previous release: `COMMIT/etcdd` in the directory that
     /// `ETCDD_RELEASES` names. If that file does not exist, the server is built from this
     /// repository's Git history and cached in the tools directory.
-    pub fn of_release(release: Release) -> Self {
+    pub fn of_previous_release() -> Self {
         let releases_dir = env::var_os("ETCDD_RELEASES");
         let prebuilt = releases_dir
-            .map(|releases_dir| Path::new(&releases_dir).join(release.commit()).join("etcdd"));
-        let built = || Tools::installed().build_release(release.commit());
+            .map(|releases_dir| Path::new(&releases_dir).join(PREVIOUS_RELEASE).join("etcdd"));
+        let built = || Tools::installed().build_release(PREVIOUS_RELEASE);
         Self::at(prebuilt.filter(|path| path.exists()).unwrap_or_else(built))
     }
 

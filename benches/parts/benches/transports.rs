@@ -238,13 +238,14 @@ fn start(
         options,
         sockets: socket.into_iter().collect(),
         tls: tls.clone(),
+        revocations: None,
         runtime: runtime.handle().clone(),
     };
-    let Carrier { transport, served, .. } =
+    let Carrier { transport, routes, .. } =
         component.start(site, sink).expect("the transport starts");
     let url = match bound {
         Some(address) => format!("quic://{address}"),
-        None => format!("http://{}", serve(runtime, served)),
+        None => format!("http://{}", serve(runtime, routes)),
     };
     (transport, url)
 }

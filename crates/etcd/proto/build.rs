@@ -24,7 +24,6 @@ const FILES: [&str; 21] = [
     "v3lockpb/v3lock.proto",
     "versionpb/version.proto",
     "walpb/record.proto",
-    // etcdd's own services come last, so that etcd's methods keep their enum discriminants.
     "etcdd/history/v1/history.proto",
     "etcdd/inspect/v1/inspect.proto",
     "etcdd/repair/v1/repair.proto",
@@ -34,9 +33,8 @@ const FILES: [&str; 21] = [
     "etcdd/autopilot/v1/autopilot.proto",
 ];
 
-/// The packages that may gain methods and fields. Their methods are variants of `OwnMethod`,
-/// because adding variants to the exhaustive public enum `Method` would be a breaking change. Their
-/// messages are `#[non_exhaustive]`.
+/// The packages whose methods are variants of `OwnMethod`. Their messages are `#[non_exhaustive]`,
+/// because they may gain fields.
 const EXTENSIBLE_PACKAGES: [&str; 5] = [
     "etcdd.autopilot.v1",
     "etcdd.history.v1",
@@ -116,7 +114,7 @@ fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> 
         descriptors.file.iter().partition(|file| EXTENSIBLE_PACKAGES.contains(&file.package()));
     let text = format!(
         "/// A method of one of etcd's services, or of `Inspect` or `Repair`.\n{}\n\
-         /// A method of one of etcdd's later services.\n#[non_exhaustive]\n{}",
+         /// A method of one of etcdd's administrative services.\n{}",
         method_enum_source("Method", "PATHS", &stable_files)?,
         method_enum_source("OwnMethod", "OWN_PATHS", &extensible_files)?
     );

@@ -1,6 +1,6 @@
 //! Tests that the corruption checks raise no false alarm in a healthy cluster.
 
-use integration::{Cluster, Release, Server, WAIT_MAX, eventually, retry_if_flaky};
+use integration::{Cluster, Server, WAIT_MAX, eventually, retry_if_flaky};
 
 const CHECKS: [&str; 3] = [
     "--corrupt-check-time=5ms",
@@ -9,15 +9,11 @@ const CHECKS: [&str; 3] = [
 ];
 
 #[test]
-fn compactions_restarts_and_older_members_raise_no_alarm() {
-    let old_server = Server::of_release(Release::V0_1_0);
-    let mut cluster = Cluster::prepare(Server::under_test(), 3, &CHECKS);
-    cluster.members[2].replace_binary(&old_server);
-    CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
-    cluster.start_all();
-    // The third member runs an old release that does no checks, so a long election timeout keeps it
-    // from leading. It gets that timeout only after it has joined, because the timeout also delays
-    // the retry of a lost proposal.
+fn compactions_and_restarts_raise_no_alarm() {
+    let mut cluster = Cluster::start_server(Server::under_test(), 3, &CHECKS);
+    // The third member is killed later, so a long election timeout keeps it from leading. It gets
+    // that timeout only after it has joined, because the timeout also delays the retry of a lost
+    // proposal.
     cluster.terminate(2);
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
@@ -25,7 +21,6 @@ fn compactions_restarts_and_older_members_raise_no_alarm() {
     write_and_compact_until(&mut cluster, "finished peer corruption check");
     cluster.members[2].kill();
     write_and_compact_until(&mut cluster, "was not able to check all peers");
-    cluster.members[2].replace_binary(Server::under_test());
     cluster.members[2].start();
     write_and_compact_until(&mut cluster, "successfully checked hash on whole cluster");
     assert_eq!(cluster.etcdctl("3.5.1").run(&["alarm", "list"]), "");

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Client, Cluster, Consistency, JoinMode, Load, Release, RequestError, Server, WAIT_MAX,
-    eventually, succeed,
+    Client, Cluster, Consistency, JoinMode, Load, RequestError, Server, WAIT_MAX, eventually,
+    succeed,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
@@ -221,13 +221,13 @@ fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
     cluster.members[0].wait_for_log(&["writes are stalled"]);
 }
 
-/// Makes a follower whose free space is below its margin catch up from members that run `sender`.
-fn check_small_snapshot(sender: &Server) {
+/// Makes a follower whose free space is below its margin catch up from members with `sender_flag`.
+fn check_small_snapshot(sender_flag: &str) {
     harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &SHORT_LOG);
     cluster.members[2].data_dir = disk.data_dir();
-    cluster.members[..2].iter_mut().for_each(|member| member.replace_binary(sender));
+    cluster.members[..2].iter_mut().for_each(|member| member.add_flag(sender_flag.to_owned()));
     cluster.start_all();
     leave_behind(&mut cluster, 2, 0);
     disk.fill_up_to(28 << 20);
@@ -239,13 +239,13 @@ fn check_small_snapshot(sender: &Server) {
 }
 
 #[test]
-fn a_follower_below_its_margin_takes_a_small_snapshot() {
-    check_small_snapshot(Server::under_test());
+fn a_follower_below_its_margin_takes_a_small_snapshot_of_records_from_redb() {
+    check_small_snapshot("--backend=redb");
 }
 
 #[test]
-fn a_follower_below_its_margin_takes_a_small_snapshot_of_records_from_release_0_1_4() {
-    check_small_snapshot(&Server::of_release(Release::V0_1_4));
+fn a_follower_below_its_margin_takes_a_small_snapshot() {
+    check_small_snapshot("--backend=lsm");
 }
 
 /// A new leader sends the entries of earlier terms even to a follower whose disk is full.

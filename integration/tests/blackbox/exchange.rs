@@ -21,8 +21,9 @@ use fastrand::Rng;
 use integration::{Cluster, Etcdctl, Member, Server, Tools, succeed};
 use serde_json::{Value, json};
 
-use self::history::{AS_ROOT, Session};
-pub(crate) use self::host::has_placeholder;
+pub(crate) use self::history::AS_ROOT;
+use self::history::Session;
+pub(crate) use self::released::unpack_cluster;
 
 /// With a low snapshot count, etcd writes `.snap` files while a history is written.
 const FLAGS: [&str; 3] =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use integration::{
-    Client, Cluster, PinnedLoad, Relay, Release, Server, Tools, WAIT_MAX, eventually, free_address,
+    Client, Cluster, PinnedLoad, Relay, Server, Tools, WAIT_MAX, eventually, free_address,
     retry_if_flaky,
 };
 
@@ -38,12 +38,6 @@ fn sigterm_of_the_leader_causes_no_error_at_other_members() {
 #[test]
 fn a_kill_of_the_leader_over_quic_causes_no_error_at_other_members() {
     check_failovers(&["--peer-transport=quic"], &[Fault::Kill]);
-}
-
-#[test]
-fn a_failover_alongside_release_0_1_1_applies_nothing_twice() {
-    let former = Server::of_release(Release::V0_1_1);
-    retry_if_flaky(|| check_mixed_failovers(Cluster::start_server(&former, MEMBERS, &[])));
 }
 
 #[test]

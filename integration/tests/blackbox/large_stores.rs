@@ -11,9 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 use harness::until;
-use integration::{
-    Cluster, Member, Release, Server, WAIT_MAX, eventually, free_address, retry_if_flaky,
-};
+use integration::{Cluster, Member, Server, WAIT_MAX, eventually, free_address, retry_if_flaky};
 
 use crate::doctor::Report;
 
@@ -221,14 +219,6 @@ fn doctor_reports_a_member_whose_hash_finds_damage() {
     report.check_mentions("member-down", "m2");
     cluster.members[2].wait_for_log(&["its checksum is wrong"]);
     assert!(!cluster.members[2].wait_for_exit().success());
-}
-
-#[test]
-fn snapshots_to_and_from_release_0_1_4_use_records() {
-    let mut cluster = Cluster::prepare(&Server::of_release(Release::V0_1_4), 3, &SHORT_LOG);
-    cluster.start_all();
-    cluster.members[..2].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
-    exchange_records_with_last_member(&mut cluster);
 }
 
 #[test]

@@ -8,7 +8,7 @@ mod row;
 use std::process::Command;
 
 use integration::{
-    Cluster, Consistency, Etcdctl, JoinMode, Member, Release, Server, Tools, WAIT_MAX, eventually,
+    Cluster, Consistency, Etcdctl, JoinMode, Member, Server, Tools, WAIT_MAX, eventually,
 };
 use ureq::Agent;
 
@@ -74,20 +74,6 @@ fn an_open_cluster_refuses_what_etcd_cannot_apply() {
     // This write needs both members, so it shows that no entry has crashed etcd.
     put(&cluster.members[0], "after the refusals");
     cluster.wait_for_same_hashes();
-}
-
-#[test]
-fn release_0_1_1_is_kept_out_of_an_open_cluster() {
-    let former = Server::of_release(Release::V0_1_1);
-    let (mut cluster, _) = start_etcd("3.6", 3, &[]);
-    cluster.members[1].restart_as(Server::under_test());
-    cluster.terminate(2);
-    cluster.members[2].replace_binary(&former);
-    cluster.members[2].spawn();
-    cluster.members[1].wait_for_log(&[r#""level":"error""#, "peer runs another program"]);
-    put(&cluster.members[1], "without release 0.1.1");
-    let lines = cluster.members[2].process().lines();
-    assert!(!lines.iter().any(|line| line.contains(former.ready_line())), "it has joined");
 }
 
 #[test]

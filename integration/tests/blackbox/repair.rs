@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use integration::{
-    Cluster, Consistency, Etcdctl, JoinMode, Load, Member, Release, Server, WAIT_MAX, eventually,
+    Cluster, Consistency, Etcdctl, JoinMode, Load, Member, Server, WAIT_MAX, eventually,
     retry_if_flaky, succeed,
 };
 
@@ -334,23 +334,8 @@ fn replace_a_lost_engine(transport: &str, kills: &[&str]) {
 }
 
 #[test]
-fn a_repair_blocked_by_older_members_reports_that_reason() {
-    let old_release = Server::of_release(Release::V0_1_0);
-    let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
-    cluster.members[2].replace_binary(&old_release);
-    cluster.start_all();
-    wait_for_repair_failure(&mut cluster, "without repairs, upgrade it");
-    let id = format!("{:x}", cluster.member_id(2));
-    for (endpoint, reason) in [(0, "without repairs, upgrade it"), (2, "an older version of etcdd")]
-    {
-        let why = etcdctl(&cluster, endpoint).try_run(&["member", "repair", &id]).unwrap_err();
-        assert!(why.contains(reason), "{why}");
-    }
-}
-
-#[test]
-fn voters_of_release_0_1_1_send_a_copy() {
-    let old_release = Server::of_release(Release::V0_1_1);
+fn voters_of_release_0_1_5_send_a_copy() {
+    let old_release = Server::of_previous_release();
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     cluster.members[1..].iter_mut().for_each(|member| member.replace_binary(&old_release));
     cluster.start_all();

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Member, Release, Server, succeed};
+use integration::{Cluster, Member, Server, succeed};
 
 use crate::migration::put;
 use crate::stale_logs::{copy, wal_directory};
@@ -151,8 +151,8 @@ fn the_log_of_another_cluster_is_not_applied() {
 
 /// Returns a single-member cluster that was killed while its engine had the key `recent` only in
 /// the redo file, which holds the incremental syncs since the last flush.
-fn killed_with_redo_file(bootstrap_server: &Server) -> Cluster {
-    let mut cluster = Cluster::start_server(bootstrap_server, 1, &[]);
+fn killed_with_redo_file() -> Cluster {
+    let mut cluster = Cluster::start_server(Server::under_test(), 1, &[]);
     let member = &mut cluster.members[0];
     member.restart_as(Server::under_test());
     let redo = member.data_dir.join("member/lsm/tree-1/redo");
@@ -171,25 +171,11 @@ fn killed_with_redo_file(bootstrap_server: &Server) -> Cluster {
 
 #[test]
 fn a_single_member_that_loses_its_log_keeps_its_incremental_syncs() {
-    let cluster = killed_with_redo_file(Server::under_test());
+    let cluster = killed_with_redo_file();
     let (member, file) = (&cluster.members[0], cluster.path().join("salvaged.db"));
     fs::remove_dir_all(wal_directory(member)).expect("it exists");
     let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
     succeed(salvage.args(["snapshot", "salvage", "--data-dir"]).args([&member.data_dir, &file]));
     let mut get = Command::new(Server::under_test().sibling("etcdctl"));
     assert!(succeed(get.args(["get", "recent", "--snapshot"]).arg(file)).contains("recent"));
-}
-
-#[test]
-fn release_0_1_3_ignores_the_redo_file_and_loses_nothing() {
-    let older = Server::of_release(Release::V0_1_3);
-    let mut cluster = killed_with_redo_file(&older);
-    let ctl = cluster.own_etcdctl();
-    cluster.members[0].replace_binary(&older);
-    cluster.members[0].start();
-    assert_eq!(ctl.run(&["del", "recent"]), "1\n");
-    let hash = ctl.run(&["endpoint", "hashkv"]);
-    cluster.members[0].restart_as(Server::under_test());
-    assert_eq!(ctl.run(&["get", "recent"]), "");
-    assert_eq!(ctl.run(&["endpoint", "hashkv"]), hash);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Process, Release, Server, WAIT_MAX, eventually};
+use integration::{Cluster, Consistency, Process, Server, WAIT_MAX, eventually};
 
 use crate::migration::put;
 use crate::remedies::check_has_key;
@@ -316,7 +316,7 @@ fn a_member_waits_for_its_data_directory_and_then_takes_over() {
 
 #[test]
 fn a_member_waits_for_a_data_directory_that_release_0_1_5_uses() {
-    check_takeover(Cluster::start_server(&Server::of_release(Release::V0_1_5), 1, &[]));
+    check_takeover(Cluster::start_server(&Server::of_previous_release(), 1, &[]));
 }
 
 /// The calls of systemd's `@resources` and `@chown` groups. Hardened units for etcd forbid them,

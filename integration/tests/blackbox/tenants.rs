@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{
-    Cluster, Etcdctl, JoinMode, Load, Release, RequestError, Server, Tools, User, WAIT_MAX,
-    eventually, succeed,
+    Cluster, Etcdctl, JoinMode, Load, RequestError, Server, Tools, User, WAIT_MAX, eventually,
+    succeed,
 };
 use serde_json::{Value, json};
 
@@ -251,33 +251,5 @@ fn invalid_arguments_and_unsupported_servers_give_clear_errors() {
         ("limit set ann --requests-per-second=0", "must be at least 1"),
     ] {
         check_fails(&ctl, line, text);
-    }
-}
-
-/// Release 0.1.2 sends and serves these calls as extra actions of the `Downgrade` RPC.
-#[test]
-fn limits_and_migrations_work_with_the_client_and_the_server_of_the_last_release() {
-    let old_release = Server::of_release(Release::V0_1_2);
-    for (server, client) in
-        [(&old_release, Server::under_test()), (Server::under_test(), &old_release)]
-    {
-        let cluster = Cluster::start_server(server, 1, &[]);
-        let run = |line: &str, expected: &str| {
-            let mut etcdctl = Command::new(client.sibling("etcdctl"));
-            etcdctl.arg("--endpoints").args(cluster.endpoints()).args(words(line));
-            let text = eventually(WAIT_MAX, line, || {
-                let output = harness::output(&mut etcdctl, "", WAIT_MAX);
-                if output.status.success() { Ok(output.stdout) } else { Err(format!("{output:?}")) }
-            });
-            let text = String::from_utf8_lossy(&text);
-            assert!(text.contains(expected), "{line}: {text}");
-        };
-        run("quota set a/ --keys=7", "");
-        run("quota list -w=json", r#""keys_max":7"#);
-        run("quota delete a/", "");
-        run("migrate reopen --etcd-version=3.6", "3.6");
-        run("migrate status", "open for etcd 3.6");
-        run("migrate finish", "");
-        run("migrate status", "closed");
     }
 }

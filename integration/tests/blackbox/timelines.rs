@@ -9,11 +9,10 @@ use std::fs;
 use std::process::Command;
 
 use harness::until;
-use integration::{
-    Cluster, Etcdctl, JoinMode, Member, Release, Server, WAIT_MAX, eventually, succeed,
-};
+use integration::{Cluster, Etcdctl, JoinMode, Member, Server, WAIT_MAX, eventually, succeed};
 
 use crate::doctor::Report;
+use crate::exchange::{AS_ROOT, unpack_cluster};
 use crate::migration::put;
 use crate::remedies::check_has_key;
 use crate::stale_logs::copy;
@@ -302,17 +301,20 @@ fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &st
     cluster.check_same_data();
 }
 
-/// Starts and kills a cluster, and restores its first members from one snapshot. Each of them is
-/// restored by the `etcdutl` that belongs to its entry in `servers`.
-fn restore_with(servers: &[&Server]) -> Cluster {
+/// Starts and kills a cluster, and restores its first `count` members from one snapshot.
+fn restore_first(count: usize) -> Cluster {
     let mut cluster = start(&[]);
     let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
     cluster.members.iter_mut().for_each(Member::kill);
-    for (member, server) in cluster.members.iter_mut().zip(servers) {
+    for member in &mut cluster.members[..count] {
         member.wipe();
-        succeed(&mut member.restore_command(&server.sibling("etcdutl"), &file, &listing));
+        succeed(&mut member.restore_command(
+            &Server::under_test().sibling("etcdutl"),
+            &file,
+            &listing,
+        ));
     }
     cluster
 }
@@ -327,7 +329,7 @@ fn wipe_and_use_default_token(member: &mut Member) {
 #[test]
 fn an_empty_member_does_not_bootstrap_with_restored_ones() {
     for starts_first in [true, false] {
-        let mut cluster = restore_with(&[Server::under_test(); 2]);
+        let mut cluster = restore_first(2);
         wipe_and_use_default_token(&mut cluster.members[2]);
         if starts_first {
             cluster.members[2].spawn();
@@ -347,7 +349,7 @@ fn an_empty_member_does_not_bootstrap_with_restored_ones() {
 
 #[test]
 fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
-    let mut cluster = restore_with(&[Server::under_test()]);
+    let mut cluster = restore_first(1);
     cluster.members[1..].iter_mut().for_each(wipe_and_use_default_token);
     cluster.start_members(&[1, 2]);
     (0..5).for_each(|_| put(&cluster.members[1], "of the empty cluster"));
@@ -359,7 +361,7 @@ fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
 
 #[test]
 fn a_force_flag_is_refused_next_to_a_restored_member_that_has_no_leader_yet() {
-    let mut cluster = restore_with(&[Server::under_test(); 3]);
+    let mut cluster = restore_first(3);
     cluster.members[1].spawn();
     cluster.members[1].wait_for_log(&["waiting for a leader"]);
     cluster.members[0].add_flag(FORCE.into());
@@ -388,7 +390,7 @@ fn a_forced_copy_from_before_the_others_joined_does_not_fence_them() {
 
 #[test]
 fn a_member_that_is_forced_right_after_a_restore_reports_the_other_restored_ones() {
-    let mut cluster = restore_with(&[Server::under_test(); 3]);
+    let mut cluster = restore_first(3);
     force_new_cluster(&mut cluster.members[0]);
     wait_for_timeline_file(&cluster.members[0]);
     cluster.terminate(0);
@@ -399,24 +401,8 @@ fn a_member_that_is_forced_right_after_a_restore_reports_the_other_restored_ones
 }
 
 #[test]
-fn members_that_are_restored_by_two_releases_form_one_cluster() {
-    let old_release = Server::of_release(Release::V0_1_3);
-    for (first, last) in [([0, 1], 2), ([1, 2], 0)] {
-        let mut cluster = restore_with(&[Server::under_test(), &old_release, &old_release]);
-        cluster.start_members(&first);
-        first.iter().for_each(|at| wait_for_timeline_file(&cluster.members[*at]));
-        cluster.members[last].start();
-        for at in 0..3 {
-            cluster.make_leader(at);
-            put(&cluster.members[at], "restored");
-        }
-        cluster.check_same_data();
-    }
-}
-
-#[test]
 fn an_old_member_that_still_runs_does_not_stop_the_restored_ones() {
-    let mut cluster = restore_with(&[Server::under_test(), Server::under_test()]);
+    let mut cluster = restore_first(2);
     cluster.members[2].spawn();
     cluster.members[2].wait_for_log(&["serving peer traffic"]);
     cluster.start_members(&[0, 1]);
@@ -425,18 +411,15 @@ fn an_old_member_that_still_runs_does_not_stop_the_restored_ones() {
 }
 
 #[test]
-fn forced_data_of_release_0_1_3_does_not_remove_an_upgraded_majority() {
-    let mut cluster = Cluster::start_server(&Server::of_release(Release::V0_1_3), 3, &[]);
-    cluster.members.iter_mut().for_each(|it| drop(it.wait_for_log(&["updated command level"])));
-    put(&cluster.members[0], "shared");
-    for member in &mut cluster.members {
-        member.kill();
-        member.replace_binary(Server::under_test());
-    }
+fn forced_data_without_a_timeline_does_not_remove_an_upgraded_majority() {
+    let mut cluster = unpack_cluster("format-2-cluster", 3, &[]);
     let old = cluster.path().join("old");
     copy(&cluster.members[0].data_dir, &old);
     cluster.start_all();
-    eventually(WAIT_MAX, "the upgrade", || cluster.own_etcdctl().try_run(&["upgrade", "finish"]));
+    for command in [["upgrade", "finish"], ["auth", "disable"]] {
+        let run = || cluster.own_etcdctl().try_run(&[AS_ROOT, command[0], command[1]]);
+        eventually(WAIT_MAX, "the command", run);
+    }
     cluster.members.iter().for_each(wait_for_timeline_file);
     cluster.make_leader(1);
     cluster.members[0].kill();
@@ -450,7 +433,7 @@ fn forced_data_of_release_0_1_3_does_not_remove_an_upgraded_majority() {
 
 #[test]
 fn a_leftover_force_flag_does_not_split_a_restored_cluster() {
-    let mut cluster = restore_with(&[Server::under_test(); 3]);
+    let mut cluster = restore_first(3);
     cluster.start_members(&[1, 2]);
     cluster.members[0].add_flag(FORCE.into());
     cluster.members[0].fail_to_start(&["omit --force-new-cluster"]);
@@ -576,7 +559,7 @@ fn a_leftover_force_flag_keeps_the_writes_of_two_voters_that_boot_later() {
 
 #[test]
 fn a_member_of_release_0_1_5_is_fenced_by_this_one_and_the_reverse() {
-    let old_release = Server::of_release(Release::V0_1_5);
+    let old_release = Server::of_previous_release();
     for [forced, other] in
         [[&old_release, Server::under_test()], [Server::under_test(), &old_release]]
     {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
-use integration::{Process, Release, Server, eventually};
+use integration::{Process, Server, eventually};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -79,7 +79,7 @@ fn old_and_new_releases_wait_after_losing_all_volumes() {
     };
 
     // An open release of the last chart needs no new value, and no pod restarts.
-    export_chart(Release::V0_1_5.commit(), &cluster.node.path("/run/old.tgz"));
+    export_chart(integration::PREVIOUS_RELEASE, &cluster.node.path("/run/old.tgz"));
     let values = format!("--set=image.tag={TAG},resources.requests.memory=128Mi --wait");
     cluster.run(&format!("helm install etcd /run/old.tgz {values}"));
     let pods = format!("kubectl get pods {MEMBERS} --output=jsonpath={{..containerID}}");
@@ -158,11 +158,11 @@ fn a_rollback_repairs_a_pod_with_the_max_unavailable_gate() {
 }
 
 #[test]
-fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the_root() {
-    let old = Server::of_release(Release::V0_1_4).path;
-    let image = format!("{} {REPOSITORY}/etcd:3.7.5-4", old.display());
+fn a_release_of_0_1_5_upgrades_without_losing_a_client_and_can_then_distrust_the_root() {
+    let old = Server::of_previous_release().path;
+    let image = format!("{} {REPOSITORY}/etcd:3.7.5-5", old.display());
     let mut cluster = ChartCluster::start_with("MaxUnavailableStatefulSet=false", &image);
-    export_chart(Release::V0_1_4.commit(), &cluster.node.path("/run/old.tgz"));
+    export_chart(integration::PREVIOUS_RELEASE, &cluster.node.path("/run/old.tgz"));
     let secrets = "tls.peerSecret=own-peer,tls.serverSecret=own-server,tls.clientSecret=own-root";
     cluster.run(&format!(
         "helm install etcd /run/old.tgz --values=/run/values.yaml --set={secrets} --wait"

@@ -59,8 +59,8 @@ const CHAOS: &[&str] = &[
     "stalls_etcd",
 ];
 
-/// Black-box tests that run earlier releases, each of which takes minutes to build.
-const UPGRADES: &[&str] = &["^upgrade::", "older_members", "release_0_1_", "the_last_release"];
+/// Black-box tests that run the previous release, which takes minutes to build.
+const UPGRADES: &[&str] = &["^upgrade::", "release_0_1_5"];
 
 /// Black-box tests that compare disaster recovery with etcd's.
 const RUNBOOKS: &[&str] = &["^runbooks::"];
@@ -75,8 +75,8 @@ const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic",
 const CI_BLACKBOX: &[&str] =
     &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_5"];
 
-/// Tests that need PostgreSQL, etcd 3.6 or release 0.1.4, which CI does not install or build.
-const NOT_IN_CI: &[&str] = &["a_journal", "a_plan_of_release", "an_open_cluster", "equal_states"];
+/// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
+const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
 
 /// Conformance tests that need a server with planted bugs.
 const PLANTED: &[&str] = &["a_planted_bug"];
@@ -115,7 +115,7 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "upgrades",
-        about: "rolling upgrades from every release, and clusters with older members",
+        about: "rolling upgrades from the previous release",
         tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 openssl",
         steps: &[
             integration("blackbox", Only(UPGRADES), Debug, Parallel),

@@ -85,26 +85,12 @@ pub(super) fn call_rpc<T>(
         Error::Refused { code: Code::Unimplemented, message, .. }
             if message.starts_with("unknown") =>
         {
-            // The `Ca` and `Config` services need a later release than the other services.
-            let needs_newer_release = message.ends_with(".Ca") || message.ends_with(".Config");
-            let release = if needs_newer_release { "0.1.4" } else { "0.1.3" };
-            CliFailure::bad_feature(format!(
-                "this command needs etcdd {release} or later at the endpoint"
-            ))
+            CliFailure::bad_feature(
+                "the endpoint is etcd or etcd's gRPC proxy; use a member that runs etcdd",
+            )
         }
         Error::Refused { message, .. } => CliFailure::new(ExitKind::Error, message),
         error => request_failure(error),
-    })
-}
-
-/// Like [`call_rpc`], but returns `None` if the endpoint does not implement the RPC.
-pub(super) fn call_if_supported<T>(
-    call: &CommandCall,
-    rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
-) -> Result<Option<T>, CliFailure> {
-    call_rpc(call, async |client| match rpc(client).await {
-        Err(Error::Refused { code: Code::Unimplemented, .. }) => Ok(None),
-        outcome => outcome.map(Some),
     })
 }
 

@@ -159,23 +159,8 @@ fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
         (Step::Finish, "reissuing") => confirm_unverified_clients(call, &status_before)?,
         _ => {}
     }
-    let rotate = async |client: &Client| {
-        // An older release would ignore the fields that list leaks, so check for support first. If
-        // the endpoint is a read replica, `retry_at_voter` runs this closure again at a voter, so
-        // the voter is checked too.
-        match request.has_compromised_keys()
-            && !client.ca_status(Default::default()).await?.handles_leaks
-        {
-            true => Ok(None),
-            false => client.ca_rotate(request.clone()).await.map(Some),
-        }
-    };
-    let status =
-        call_rpc(call, async |client| retry_at_voter(&client, rotate).await)?.ok_or_else(|| {
-            let advice =
-                "run `member remove` and `config set` yourself, and then pass --nothing-leaked";
-            CliFailure::bad_feature(format!("the member runs an older release; {advice}"))
-        })?;
+    let rotate = async |client: &Client| client.ca_rotate(request.clone()).await;
+    let status = call_rpc(call, async |client| retry_at_voter(&client, rotate).await)?;
     status.notes.iter().for_each(|note| eprintln!("{note}"));
     status.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     match step == Step::Finish && status_before.phase != "idle" {

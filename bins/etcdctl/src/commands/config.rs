@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use go::parse_duration;
-use proto::autopilotpb::{ConfigConsequence, ConfigResponse, ConfigSetRequest};
+use proto::autopilotpb::{ConfigResponse, ConfigSetRequest};
 use proto::message;
 
-use super::autopilot::{call_if_supported, call_rpc, print_output, tabulate};
+use super::autopilot::{call_rpc, print_output, tabulate};
 use crate::call::CommandCall;
 use crate::commands::exact_name;
 use crate::failure::{CliFailure, ExitKind};
@@ -95,17 +94,8 @@ fn apply_change(call: &CommandCall, request: ConfigSetRequest) -> Result<(), Cli
 /// Warns about the data that a change would delete or expose, and asks for confirmation. Without a
 /// terminal, only severe consequences require `--yes`.
 fn confirm(call: &CommandCall, request: &ConfigSetRequest) -> Result<(), CliFailure> {
-    let preview =
-        call_if_supported(call, async |client| client.config_preview(request.clone()).await)?;
-    let consequences = match preview {
-        Some(preview) => preview.consequences,
-        None => {
-            vec![guess_consequence(
-                request,
-                &call_rpc(call, async |item| item.config_get(Default::default()).await)?,
-            )]
-        }
-    };
+    let preview = call_rpc(call, async |client| client.config_preview(request.clone()).await)?;
+    let consequences = preview.consequences;
     consequences.iter().for_each(|item| eprintln!("Warning: {}", item.text));
     let is_accepted = if consequences.is_empty() || call.flags.bool(YES.name) {
         true
@@ -116,25 +106,6 @@ fn confirm(call: &CommandCall, request: &ConfigSetRequest) -> Result<(), CliFail
     };
     let message = "not confirmed, so nothing was changed; in a script, pass --yes";
     is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, message))
-}
-
-/// Estimates the consequence of a change for release 0.1.4, which has no preview RPC. Any change
-/// that might disable backup encryption or shorten retention counts as severe.
-fn guess_consequence(request: &ConfigSetRequest, current: &ConfigResponse) -> ConfigConsequence {
-    let may_weaken = |name: &str, is_weaker: fn(&str, &str) -> bool| {
-        let values = current.members.iter().filter_map(|member| member.settings.get(name));
-        values.filter(|old| !old.is_empty()).any(|old| match request.set.get(name) {
-            Some(new) => is_weaker(new, old),
-            None => request.unset.iter().any(|unset_name| unset_name == name),
-        })
-    };
-    let is_severe = may_weaken("backup-encrypt-to", |new, _| new.is_empty())
-        || may_weaken("backup-keep-for", |new, old| {
-            parse_duration(new).ok() < parse_duration(old).ok()
-        });
-    let text =
-        "the endpoint runs an older release, which cannot preview the effects of this change";
-    message!(ConfigConsequence { text: text.to_owned(), is_severe: is_severe })
 }
 
 fn text_arguments(call: &CommandCall) -> Result<Vec<String>, CliFailure> {

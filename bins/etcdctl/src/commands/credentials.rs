@@ -123,11 +123,6 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     let (request, key) = build_request(call, user, &paths)?;
     check_grants(call, &request)?;
     let issued = call_rpc(call, async |client| {
-        // An older release would silently ignore these two fields. It also lacks `ca_status`, so
-        // that RPC serves as a version check.
-        if request.is_renewal || request.is_anonymous {
-            client.ca_status(Default::default()).await?;
-        }
         retry_at_voter(&client, async |voter| voter.cert_issue(request.clone()).await).await
     })?;
     // The PEM is empty if a renewal is not due yet.

@@ -74,7 +74,7 @@ fn show_releases(call: &CommandCall, endpoints: &[&str]) -> Result<(), CliFailur
         match release {
             Ok(Some(release)) => eprintln!("{endpoint} runs etcdd {release}"),
             _ if !call.flags.bool("release") => {}
-            Ok(None) => eprintln!("{endpoint} runs etcd, or etcdd 0.1.2 or earlier"),
+            Ok(None) => eprintln!("{endpoint} runs etcd"),
             Err(error) => eprintln!("{endpoint} runs an unknown release: {error}"),
         }
     }

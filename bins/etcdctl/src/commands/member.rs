@@ -89,8 +89,7 @@ pub(crate) fn repair(call: &CommandCall) -> Result<(), CliFailure> {
     }
     let header = match call.try_request(client.member_repair(id))? {
         Err(Error::Refused { code: Code::Unimplemented, .. }) => {
-            let message =
-                "the endpoint cannot repair members: it is etcd, or an older version of etcdd";
+            let message = "the endpoint cannot repair members: it is etcd, or etcd's gRPC proxy";
             return Err(CliFailure::new(ExitKind::Error, message));
         }
         response => response?.header,

@@ -16,7 +16,7 @@ use proto::autopilotpb::{Certificate, Machine, MemberStatus, Registry, RevokeReq
 use proto::message;
 use serde_json::json;
 
-use super::autopilot::{call_if_supported, call_rpc, format_time, print_output};
+use super::autopilot::{call_rpc, format_time, print_output};
 use crate::call::CommandCall;
 use crate::commands::exact_name;
 use crate::failure::{CliFailure, ExitKind};
@@ -47,18 +47,9 @@ pub(super) fn revoke_certificate(call: &CommandCall) -> Result<(), CliFailure> {
             eprintln!("See `etcdctl cert list` for whether it has taken effect.");
         }
     };
-    let report = call_if_supported(call, async |client| {
+    let report = call_rpc(call, async |client| {
         client.revoke_with_report(request.clone()).await.inspect_err(explain_disconnect)
     })?;
-    // An older release cannot list the revoked certificates, so fall back to the plain RPC.
-    let Some(report) = report else {
-        call_rpc(call, async |client| client.cert_revoke(request).await)?;
-        return Err(CliFailure::new(
-            ExitKind::Error,
-            "the endpoint runs an older release, which does not confirm what it has revoked; check \
-             `etcdctl cert list`",
-        ));
-    };
     report.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let (certificates, count) = (&report.certificates, report.certificates.len());
     // `if_none` is the member's explanation of why no certificate matched.

@@ -146,7 +146,6 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
     // `kubectl apply` ignores the order of hooks, and starts both after it has changed the
     // template. The second hook may already have finished, and then nothing would end a pause.
     if statefulset["metadata"]["annotations"][PAUSED_ANNOTATION].is_null()
-        && can_read_jobs()
         && were_hooks_created_together(call, &api)?
     {
         return write_stdout(b"Both hooks run after the change, so updates are not paused.\n");
@@ -177,7 +176,7 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
 /// volume template.
 fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<(), CliFailure> {
     let template_of = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
-    let own_job = if can_read_jobs() { job(call, api, "members")? } else { None };
+    let own_job = job(call, api, "members")?;
     let (new_template, mut has_pods) = (template_of(&own_job.unwrap_or_default()), false);
     for name in call.flags.strings("members") {
         let Some(pod) = live_pod(api, name)? else { continue };
@@ -266,12 +265,6 @@ fn were_hooks_created_together(
     Ok(created_at("members")?
         .zip(created_at("resume")?)
         .is_some_and(|(first, second)| first <= second))
-}
-
-/// Returns whether the chart lets this hook read jobs. The chart of release 0.1.4 does not, and can
-/// be recognized because it does not set [`BOOTSTRAP_MEMBERS_ENV`].
-fn can_read_jobs() -> bool {
-    env::var_os(BOOTSTRAP_MEMBERS_ENV).is_some()
 }
 
 /// Fetches a hook's job. `suffix` is "members" for the first hook, and "resume" for the second.

@@ -232,8 +232,8 @@ impl TimeFlag {
 
     fn unsupported(self, source: &str) -> CliFailure {
         CliFailure::bad_feature(format!(
-            "{source} has no times of revisions; pass --{}rev (only a running etcdd newer than \
-             0.1.3 and its backups have times)",
+            "{source} has no times of revisions; pass --{}rev (only a running etcdd and its \
+             backups have times)",
             self.flag_prefix
         ))
     }

@@ -76,7 +76,7 @@ fn call_with_fallback<T>(
         Err(Error::Refused { code: Code::Unimplemented, .. }) => {}
         result => return result.map_err(request_failure),
     }
-    let mut message = "no endpoint runs etcdd 0.1.3 or later; use one that is upgraded".to_owned();
+    let mut message = "no endpoint runs etcdd; use a member that does".to_owned();
     for endpoint in &call.settings()?.endpoints {
         let client = call.lazy_client_at(endpoint)?.with_timeout(timeout(call)?);
         match call.block_on(rpc(client))? {

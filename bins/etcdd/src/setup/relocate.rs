@@ -141,9 +141,8 @@ async fn check_reachable_from_peers(
     let (url, mut is_reached, mut failures) = (context::parse_peer_url(moved)?, false, Vec::new());
     let (host, port) = (url.host(), url.port());
     // Unless the move is forced, a peer has just responded to a request, so require at least one
-    // peer to confirm the address. The requirement is waived if a peer's release is too old to run
-    // this check.
-    let mut needs_confirmation = quorum == MoveQuorum::Required && !peers.is_empty();
+    // peer to confirm the address.
+    let needs_confirmation = quorum == MoveQuorum::Required && !peers.is_empty();
     for (peer, result) in peers.iter().zip(results.map_err(|error| error.to_string())?) {
         let describe_failure = |port: u16, reason: String| {
             format!("{peer} cannot reach {host} at port {port}: {reason}")
@@ -164,7 +163,6 @@ async fn check_reachable_from_peers(
                 return Err(format!("cannot move: {reason}"));
             }
             Err(reason) => {
-                needs_confirmation &= !matches!(reason, ReachabilityError::Unsupported);
                 eprintln!("Warning: {peer} has not tried the new address: {reason}");
             }
         }

@@ -139,7 +139,7 @@ pub(crate) async fn events(login: &RequestLogin) -> Result<Value, ConsoleError> 
     require_cluster(login)?;
     let list = login.client.events(Default::default()).await.map_err(|error| match error {
         Error::Refused { code: Code::Unimplemented, .. } => {
-            Status::unimplemented("events need etcdd 0.1.3 or later").into()
+            Status::unimplemented("events need a member that runs etcdd").into()
         }
         error => ConsoleError::from(error),
     })?;

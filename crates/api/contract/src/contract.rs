@@ -26,59 +26,13 @@ macro_rules! services {
                 #[doc = concat!("See [`", stringify!($service), "`].")]
                 pub $field: Arc<dyn $service>,
             )*
-            /// See [`Autopilot`].
-            pub autopilot: Arc<dyn Autopilot>,
-            /// See [`History`].
-            pub history: Arc<dyn History>,
-            /// See [`Limits`].
-            pub limits: Arc<dyn Limits>,
-            /// See [`Migrate`].
-            pub migrate: Arc<dyn Migrate>,
-            /// See [`Upgrade`].
-            pub upgrade: Arc<dyn Upgrade>,
         }
 
         impl Services {
-            /// Uses `all` for every service except [`Autopilot`], [`Limits`], [`History`],
-            /// [`Migrate`] and [`Upgrade`], which are left unsupported.
+            /// Uses `all` for every service.
             #[must_use]
             pub fn of(all: Arc<impl $($service +)* 'static>) -> Self {
-                let none = Arc::new(Unsupported);
-                let (limits, migrate, upgrade) = (none.clone(), none.clone(), none.clone());
-                let (autopilot, history) = (none.clone(), none);
-                Self { $($field: all.clone(),)* autopilot, history, limits, migrate, upgrade }
-            }
-
-            /// Like [`of`](Self::of), for a value that also implements [`Upgrade`].
-            #[must_use]
-            pub fn with_upgrade_of(all: Arc<impl $($service +)* Upgrade + 'static>) -> Self {
-                Self { upgrade: all.clone(), ..Self::of(all) }
-            }
-
-            /// Uses `all` for every service except [`Autopilot`] and [`History`].
-            #[must_use]
-            pub fn all_of(
-                all: Arc<impl $($service +)* Limits + Migrate + Upgrade + 'static>,
-            ) -> Self {
-                Self { limits: all.clone(), migrate: all.clone(), ..Self::with_upgrade_of(all) }
-            }
-
-            /// Like [`all_of`](Self::all_of), for a value that also implements [`Autopilot`].
-            #[must_use]
-            pub fn with_autopilot_of(
-                all: Arc<impl $($service +)* Autopilot + Limits + Migrate + Upgrade + 'static>,
-            ) -> Self {
-                Self { autopilot: all.clone(), ..Self::all_of(all) }
-            }
-
-            /// Like [`with_autopilot_of`](Self::with_autopilot_of), for a value that also
-            /// implements [`History`].
-            #[must_use]
-            pub fn with_history_of<T>(all: Arc<T>) -> Self
-            where
-                T: $($service +)* Autopilot + History + Limits + Migrate + Upgrade + 'static,
-            {
-                Self { history: all.clone(), ..Self::with_autopilot_of(all) }
+                Self { $($field: all.clone(),)* }
             }
         }
 
@@ -87,12 +41,6 @@ macro_rules! services {
         pub struct Unsupported;
 
         $(impl $service for Unsupported {})*
-
-        impl Autopilot for Unsupported {}
-        impl History for Unsupported {}
-        impl Limits for Unsupported {}
-        impl Migrate for Unsupported {}
-        impl Upgrade for Unsupported {}
     };
 }
 
@@ -108,6 +56,11 @@ services! {
     health: Health,
     inspect: Inspect,
     repair: Repair,
+    autopilot: Autopilot,
+    history: History,
+    limits: Limits,
+    migrate: Migrate,
+    upgrade: Upgrade,
 }
 
 impl Default for Services {

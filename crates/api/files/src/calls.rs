@@ -226,5 +226,8 @@ impl Inspect for ReadOnlyStore {
 }
 
 impl Health for ReadOnlyStore {}
-
 impl Watch for ReadOnlyStore {}
+impl services::Autopilot for ReadOnlyStore {}
+impl services::Limits for ReadOnlyStore {}
+impl services::Migrate for ReadOnlyStore {}
+impl services::Upgrade for ReadOnlyStore {}

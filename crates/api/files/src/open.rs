@@ -112,8 +112,5 @@ fn open(
 ) -> Result<Services, Error> {
     let scratch = ScratchDir::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
     let copy = copy(&Parts::compiled_in(), &scratch.data_path()).map_err(from_datadir_error)?;
-    let store = Arc::new(ReadOnlyStore::new(source, copy, scratch));
-    let mut services = Services::of(Arc::clone(&store));
-    services.history = store;
-    Ok(services)
+    Ok(Services::of(Arc::new(ReadOnlyStore::new(source, copy, scratch))))
 }

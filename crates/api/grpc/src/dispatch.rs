@@ -200,7 +200,6 @@ impl Dispatcher {
             OwnMethod::UpgradeFinish => call!(upgrade.upgrade_finish),
             OwnMethod::UpgradeFormerHash => call!(upgrade.former_hash),
             OwnMethod::UpgradeStatus => call!(upgrade.upgrade_status),
-            _ => Err(Status::unimplemented(format!("unknown method {}", method.path()))),
         }
     }
 

@@ -9,7 +9,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::historypb::{TimesRequest, TimesResponse};
-use proto::limits::{LimitAction, LimitChange, LimitList};
+use proto::limits::{LimitChange, LimitList};
 use proto::mvccpb::KeyValue;
 use proto::{Reason, etcdserverpb as pb, inspectpb, limitspb, v3electionpb as elect, v3lockpb};
 use services::{
@@ -383,30 +383,7 @@ impl Maintenance for NamespaceLayer {
         hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
         snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
         move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-    }
-
-    /// Applies the prefix to quotas. Existing client releases list and change limits through the
-    /// `Downgrade` RPC, with the payload encoded in its `version` field.
-    async fn downgrade(
-        &self,
-        caller: &Caller,
-        mut request: pb::DowngradeRequest,
-    ) -> Result<pb::DowngradeResponse, Status> {
-        let action = LimitAction::of(request.action);
-        if action == Some(LimitAction::Change) {
-            let mut change = LimitChange::from_argument(&request.version)
-                .ok_or_else(|| Status::invalid_argument("the change of a limit is malformed"))?;
-            self.prefix.add_to_limit(&mut change);
-            request = change.request();
-        }
-        let mut response = self.upstream.maintenance.downgrade(caller, request).await?;
-        if action.is_some() {
-            let mut list = LimitList::from_answer(&response.version)
-                .ok_or_else(|| Status::internal("the cluster's list of limits is malformed"))?;
-            self.prefix.remove_from_limits(&mut list)?;
-            response.version = list.to_answer();
-        }
-        Ok(response)
+        downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     }
 }
 

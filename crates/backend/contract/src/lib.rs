@@ -46,9 +46,6 @@ mod memory;
 pub mod suite;
 
 pub use batch::{Batch, Operation, Table};
-/// An alias for [`Projection`].
-#[doc(hidden)]
-pub use contract::Projection as Part;
 pub use contract::{
     Backend, Bounds, Direction, KEY_BYTES_MAX, Projection, Records, Stats, Step, View,
 };

@@ -168,7 +168,6 @@ fn scan_file(file: &SstFile) -> Box<dyn Iterator<Item = lsm_tree::Result<Interna
 }
 
 /// Returns how many bytes merges may write to the disk that contains the path.
-#[cfg(unix)]
 fn spare_bytes(path: &std::path::Path) -> u64 {
     // If the free space is unknown, merges rely on the write error of a full disk.
     let Ok(disk) = rustix::fs::statvfs(path) else { return u64::MAX };
@@ -177,12 +176,6 @@ fn spare_bytes(path: &std::path::Path) -> u64 {
     let data_bytes = if free < AMPLE_FREE_BYTES { home::disk_usage(path) } else { u64::MAX };
     let limits = home::SpaceLimits::new(bytes(disk.f_blocks), home::SpaceDemand::idle(data_bytes));
     free.saturating_sub(limits.merge_headroom)
-}
-
-/// The free space is unknown on this platform, so merges rely on the write error of a full disk.
-#[cfg(not(unix))]
-fn spare_bytes(_: &std::path::Path) -> u64 {
-    u64::MAX
 }
 
 #[cfg(test)]

@@ -160,13 +160,8 @@ impl<'a> SstWriter<'a> {
 
 /// Asks the kernel to start writing back the file from offset `from`, without waiting for it.
 pub(crate) fn start_writeback(file: &fs::File, from: u64) {
-    #[cfg(target_os = "linux")]
-    {
-        // A file system may reject this advice. The final sync reports any failed writes.
-        let _ = rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed);
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = (file, from);
+    // A file system may reject this advice. The final sync reports any failed writes.
+    let _ = rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed);
 }
 
 impl PartialFile {

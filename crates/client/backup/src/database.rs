@@ -15,7 +15,6 @@ use proto::leasepb::Lease;
 use tokio::task::coop::consume_budget;
 
 use crate::error::Error;
-use crate::manifest::hex;
 use crate::pending::PendingFile;
 
 /// The bucket with all versions of all keys, ordered by revision.
@@ -52,13 +51,24 @@ impl BoltInput {
     /// Extracts the revision from a [`revision_key`].
     pub(crate) fn parse_revision(&self, mut key: &[u8]) -> Result<i64, Error> {
         let revision = key.try_get_i64();
-        revision.map_err(|_| Error::new(format!("{}: {} is not a revision", self.name, hex(key))))
+        revision.map_err(|_| {
+            Error::new(format!(
+                "{}: {} is not a revision",
+                self.name,
+                base16ct::lower::encode_string(key)
+            ))
+        })
     }
 
     pub(crate) fn decode<M: Message + Default>(&self, record: (Bytes, Bytes)) -> Result<M, Error> {
         let (key, value) = record;
-        M::decode(value)
-            .map_err(|cause| Error::new(format!("{}: record {}: {cause}", self.name, hex(&key))))
+        M::decode(value).map_err(|cause| {
+            Error::new(format!(
+                "{}: record {}: {cause}",
+                self.name,
+                base16ct::lower::encode_string(&key)
+            ))
+        })
     }
 
     /// Returns the compacted revision, or -1 if there is none.
@@ -134,7 +144,7 @@ pub(crate) fn length_and_stored_digest(path: &Path) -> Result<(u64, String), Err
     let read = |file: File| {
         let (length, mut stored) = (file.metadata()?.len(), [0; digest::BYTES]);
         file.read_exact_at(&mut stored, length.saturating_sub(digest::BYTES as u64))?;
-        Ok((length, hex(&stored)))
+        Ok((length, base16ct::lower::encode_string(&stored)))
     };
     File::open(path).and_then(read).map_err(Error::file("read", path))
 }
@@ -142,14 +152,20 @@ pub(crate) fn length_and_stored_digest(path: &Path) -> Result<(u64, String), Err
 /// Returns the length of a file, and the SHA-256 of its entire content, in hex.
 pub(crate) async fn length_and_sha256(path: &Path) -> Result<(u64, String), Error> {
     let length = path.metadata().map_err(Error::file("read", path))?.len();
-    Ok((length, hex(&sha256_of_prefix(path, length).await.map_err(Error::file("read", path))?)))
+    Ok((
+        length,
+        base16ct::lower::encode_string(
+            &sha256_of_prefix(path, length).await.map_err(Error::file("read", path))?,
+        ),
+    ))
 }
 
 /// Returns whether a file ends with the `expected` digest, and its content matches that digest.
 pub(crate) async fn has_digest(path: &Path, expected: &str) -> Result<bool, Error> {
     let (length, stored) = length_and_stored_digest(path)?;
     let computed = sha256_of_prefix(path, length - digest::BYTES as u64).await;
-    Ok(hex(&computed.map_err(Error::file("read", path))?) == expected && stored == expected)
+    Ok(base16ct::lower::encode_string(&computed.map_err(Error::file("read", path))?) == expected
+        && stored == expected)
 }
 
 /// Returns the SHA-256 of the first `length` bytes of a file.

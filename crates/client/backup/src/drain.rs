@@ -44,16 +44,10 @@ impl Read for DrainingReader {
     }
 }
 
-#[cfg(target_os = "linux")]
 fn punch_hole(file: &File, offset: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
 
     Ok(fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, STEP_BYTES)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn punch_hole(_: &File, _: u64) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

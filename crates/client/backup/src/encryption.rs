@@ -94,14 +94,14 @@ impl Identities {
     /// Reads an identity file in the format that `age-keygen` writes.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = go::read_input(path).map_err(Error::file("read", path))?;
-        let text = String::from_utf8_lossy(&bytes);
+        let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
         if text.starts_with("age-encryption.org/") || text.contains("BEGIN AGE ENCRYPTED FILE") {
             return Err(Error::new(format!(
                 "{path:?} is protected by a passphrase; decrypt it, for example by passing \
                  <(age --decrypt {path:?}) as the file"
             )));
         }
-        let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().map(str::trim).collect();
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
         let file = IdentityFile::from_buffer(lines.join("\n").as_bytes()).ok();
         let keys = file.and_then(|file| file.into_identities().ok()).filter(|it| !it.is_empty());
         let invalid =

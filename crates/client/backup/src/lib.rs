@@ -68,7 +68,6 @@ pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
 pub use overview::{StoreOverview, encryption_flags, overview, problem};
 pub use pending::PendingFile;
-#[doc(hidden)]
 pub use pending::remove_temporary_files;
 pub use prune::{PruneOutcome, RetentionPolicy, older_than, prune, release_holds};
 pub use restore::{HashCheck, RestoreOptions, RestoreOutcome, restore};

@@ -16,19 +16,8 @@ use recovery::succession::Provenance;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The base format version of manifests and data files.
-const FORMAT_BASE: u32 = 1;
-
-/// The format version for a cluster with v2 API data. It locks out older releases, whose
-/// incremental backups would miss the changes to that data.
-const FORMAT_WITH_V2: u32 = 2;
-
-/// The format version for a cluster with prefix quotas or per-user limits. It locks out older
-/// releases, whose incremental backups would miss the changes to those.
-const FORMAT_WITH_LIMITS: u32 = 3;
-
-/// The format version for encrypted backups, and for a cluster with a registry.
-const FORMAT_WITH_REGISTRY: u32 = 4;
+/// The format version of manifests and data files. Each earlier format is a subset of it.
+const FORMAT: u32 = 4;
 
 /// Describes one backup.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -110,9 +99,7 @@ pub(crate) enum DecodeError {
     #[error("the manifest is damaged: its SHA-256 does not match")]
     Digest,
     /// The manifest has a format version that this release cannot read.
-    #[error(
-        "it has format {0}, and this program reads format {FORMAT_BASE} to {FORMAT_WITH_REGISTRY}"
-    )]
+    #[error("it has format {0}, and this program reads format 1 to {FORMAT}")]
     Format(u64),
 }
 
@@ -307,23 +294,10 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Self { origin, kind, .. } = self;
-        let format = if self.encryption.is_some()
-            || origin.registry_version.is_some()
-            || *kind == BackupKind::RegistryChanged
-        {
-            FORMAT_WITH_REGISTRY
-        } else if origin.limits_sha256.is_some() || *kind == BackupKind::LimitsChanged {
-            FORMAT_WITH_LIMITS
-        } else if origin.v2_index.is_some() || *kind == BackupKind::V2Changed {
-            FORMAT_WITH_V2
-        } else {
-            FORMAT_BASE
-        };
         let extension = serde_json::to_value(&self.extension)
             .expect("the extension has no maps, so it always serializes to JSON");
         let envelope = ManifestEnvelope {
-            format,
+            format: FORMAT,
             backup: self,
             sha256: sha256(self.to_json()),
             extension_sha256: Some(sha256(extension.to_string())),
@@ -335,7 +309,7 @@ impl Manifest {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let json: Value = serde_json::from_slice(bytes)?;
-        let supported = u64::from(FORMAT_BASE)..=u64::from(FORMAT_WITH_REGISTRY);
+        let supported = 1..=u64::from(FORMAT);
         if let Some(format) = json["format"].as_u64().filter(|format| !supported.contains(format)) {
             return Err(DecodeError::Format(format));
         }
@@ -393,11 +367,7 @@ impl fmt::Display for BackupKind {
 pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> String {
     let mut hasher = Hasher::new();
     hasher.update(bytes.as_ref());
-    hex(&hasher.finish())
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    base16ct::lower::encode_string(&hasher.finish())
 }
 
 mod rfc3339 {

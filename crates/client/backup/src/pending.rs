@@ -154,17 +154,14 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Writeback starts whenever smaller writes add up to this size. A disk writes that much in about
 /// the time of an fsync.
-#[cfg(target_os = "linux")]
 const WRITEBACK_BYTES: u64 = 64 << 10;
 
 /// How many bytes at the end of a download may stay in the page cache. Earlier data is already on
 /// disk, and caching it would only evict a member's files.
-#[cfg(target_os = "linux")]
 const CACHED_TAIL_BYTES: u64 = 2 << 20;
 
 /// How many bytes at the start of a download also stay in the page cache, because the file is often
 /// verified next.
-#[cfg(target_os = "linux")]
 const CACHED_HEAD_BYTES: u64 = 256 << 20;
 
 /// A download is fsynced after this many bytes. Otherwise dirty pages pile up on a slow disk, and
@@ -184,7 +181,6 @@ const SYNC_INTERVAL_FACTOR_MAX: u64 = 8;
 fn write_paced(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
-    #[cfg(target_os = "linux")]
     if let Some(boundary) = crossed_boundary(end, written, WRITEBACK_BYTES) {
         // `DontNeed` starts the writeback of dirty pages, and evicts those that are already on
         // disk.
@@ -214,7 +210,6 @@ fn bytes_until_sync(sync_time: Duration) -> u64 {
 
 /// Returns the highest multiple of `step` that a write ending at `end` has reached, or `None` if it
 /// reached no new one.
-#[cfg(any(target_os = "linux", test))]
 fn crossed_boundary(end: u64, written: usize, step: u64) -> Option<u64> {
     Some(end - end % step).filter(|multiple| *multiple > end - written as u64)
 }

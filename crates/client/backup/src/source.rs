@@ -317,7 +317,7 @@ async fn fetch_v2_index(client: &Client, member: u64) -> Result<Option<i64>, Err
 }
 
 /// Fetches the etcdd-specific backup metadata, and decodes its ledger of backup IDs. Both are empty
-/// for etcd, and for releases up to 0.1.2.
+/// for etcd.
 async fn fetch_backup_metadata(
     client: &Client,
     request: BackupFactsRequest,

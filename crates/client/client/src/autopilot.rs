@@ -1,5 +1,5 @@
 //! Client methods for the autopilot, the etcdd feature that joins machines to a cluster, issues
-//! certificates and schedules backups. etcd, and etcdd up to 0.1.2, reject these RPCs with
+//! certificates and schedules backups. etcd rejects these RPCs with
 //! [`Code::Unimplemented`](crate::Code).
 
 use proto::autopilotpb as pb;

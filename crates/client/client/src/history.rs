@@ -10,8 +10,8 @@ use crate::error::Error;
 
 impl Client {
     /// Like [`hash_kv`](Self::hash_kv), but the member reads only the data that has changed since
-    /// the previous call of this RPC. It therefore does not detect corruption. For etcd, and etcdd
-    /// up to 0.1.3, this falls back to `hash_kv`, which reads everything.
+    /// the previous call of this RPC. It therefore does not detect corruption. For etcd and its
+    /// proxy, this falls back to `hash_kv`, which reads everything.
     ///
     /// # Errors
     ///
@@ -25,8 +25,7 @@ impl Client {
         }
     }
 
-    /// Returns a member's map from time to revision, or `None` if the member runs etcd, or etcdd up
-    /// to 0.1.3.
+    /// Returns a member's map from time to revision, or `None` for etcd and its proxy.
     ///
     /// # Errors
     ///

@@ -50,7 +50,6 @@ mod call;
 mod client;
 mod cluster;
 mod codec;
-mod compat;
 mod connection;
 mod download;
 mod election;

@@ -2,10 +2,10 @@
 
 use proto::limits::{LimitChange, LimitList};
 use proto::limitspb::{ChangeRequest, ListRequest};
+use tonic::Code;
 
 use crate::call::send;
 use crate::client::Client;
-use crate::compat::is_unimplemented;
 use crate::error::Error;
 
 impl Client {
@@ -15,15 +15,10 @@ impl Client {
     /// # Errors
     ///
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
-    /// The code is [`Unimplemented`](crate::Code) if the member runs etcd, or an etcdd release
-    /// without limits.
+    /// The code is [`Unimplemented`](crate::Code) if the endpoint is etcd, or etcd's proxy.
     pub async fn limits(&self) -> Result<LimitList, Error> {
-        match self.call(ListRequest::default(), send!(limits.limits_list)).await {
-            Err(error) if is_unimplemented(&error) => {
-                self.legacy_limits(LimitList::request()).await
-            }
-            result => Ok(result?.limits.unwrap_or_default()),
-        }
+        let response = self.call(ListRequest::default(), send!(limits.limits_list)).await;
+        Ok(response.map_err(explain_unimplemented)?.limits.unwrap_or_default())
     }
 
     /// Sets or deletes a prefix quota or a user's limits. Returns all limits after the change.
@@ -32,9 +27,18 @@ impl Client {
     ///
     /// Fails like [`limits`](Self::limits). The code is `NotFound` if there is nothing to delete.
     pub async fn change_limit(&self, change: &LimitChange) -> Result<LimitList, Error> {
-        match self.call(ChangeRequest::from(change.clone()), send!(limits.limits_change)).await {
-            Err(error) if is_unimplemented(&error) => self.legacy_limits(change.request()).await,
-            result => Ok(result?.limits.unwrap_or_default()),
-        }
+        let request = ChangeRequest::from(change.clone());
+        let response = self.call(request, send!(limits.limits_change)).await;
+        Ok(response.map_err(explain_unimplemented)?.limits.unwrap_or_default())
     }
+}
+
+/// Replaces the message of a server that does not know the service, which names no remedy.
+fn explain_unimplemented(mut error: Error) -> Error {
+    if let Error::Refused { code: Code::Unimplemented, message, .. } = &mut error {
+        "quotas and limits are not supported by this endpoint, which is etcd or etcd's gRPC proxy: \
+         use a member that runs etcdd"
+            .clone_into(message);
+    }
+    error
 }

@@ -1,14 +1,12 @@
 //! Client methods that migrate a cluster between etcd and etcdd. During a migration, the cluster is
-//! mixed: it can have members of both kinds. Members that run etcd reject these RPCs.
+//! mixed: it can have members of both kinds. etcd and etcd's proxy reject these RPCs.
 
-use proto::MigrationAction;
 use proto::migratepb::{
     FinishRequest, HashRequest, HashResponse, ReopenRequest, StatusRequest, StatusResponse,
 };
 
 use crate::call::send;
 use crate::client::Client;
-use crate::compat::is_unimplemented;
 use crate::error::Error;
 
 impl Client {
@@ -19,10 +17,7 @@ impl Client {
     ///
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn migrate_status(&self) -> Result<StatusResponse, Error> {
-        match self.call(StatusRequest::default(), send!(migrate.migrate_status)).await {
-            Err(error) if is_unimplemented(&error) => self.legacy_migrate_status().await,
-            result => result,
-        }
+        self.call(StatusRequest::default(), send!(migrate.migrate_status)).await
     }
 
     /// Like [`hash_kv`](Self::hash_kv), but returns the hash of the member with the given ID, which
@@ -34,12 +29,7 @@ impl Client {
     pub async fn migrate_hash(&self, member: u64, revision: i64) -> Result<HashResponse, Error> {
         let mut request = HashRequest::default();
         (request.member_id, request.revision) = (member, revision);
-        match self.call(request, send!(migrate.migrate_hash)).await {
-            Err(error) if is_unimplemented(&error) => {
-                self.legacy_migrate_hash(member, revision).await
-            }
-            result => result,
-        }
+        self.call(request, send!(migrate.migrate_hash)).await
     }
 
     /// Finishes the migration. The cluster becomes etcdd-only, so etcd members can no longer join.
@@ -49,12 +39,7 @@ impl Client {
     /// Returns [`Error::Refused`] with the reasons if the migration cannot be finished. Also fails
     /// on a connection error or timeout.
     pub async fn migrate_finish(&self) -> Result<(), Error> {
-        match self.call(FinishRequest::default(), send!(migrate.migrate_finish)).await {
-            Err(error) if is_unimplemented(&error) => {
-                self.send_migration_action(MigrationAction::Finish, "").await.map(drop)
-            }
-            result => result.map(drop),
-        }
+        self.call(FinishRequest::default(), send!(migrate.migrate_finish)).await.map(drop)
     }
 
     /// Makes the cluster mixed again, so that the given etcd version, such as `3.6`, can join. An
@@ -68,9 +53,6 @@ impl Client {
     pub async fn migrate_reopen(&self, version: &str) -> Result<String, Error> {
         let mut request = ReopenRequest::default();
         version.clone_into(&mut request.version);
-        match self.call(request, send!(migrate.migrate_reopen)).await {
-            Err(error) if is_unimplemented(&error) => self.legacy_migrate_reopen(version).await,
-            result => Ok(result?.version),
-        }
+        Ok(self.call(request, send!(migrate.migrate_reopen)).await?.version)
     }
 }

@@ -297,7 +297,7 @@ fn new_member(
     let grpc = Grpc::new(endpoint.connect_with_connector_lazy(preface_connector))
         .max_decoding_message_size(options.receive_bytes_max);
     let can_fail_over = options.endpoints.len() > 1;
-    let services = Services::with_history_of(Arc::new(MemberConnection {
+    let services = Services::of(Arc::new(MemberConnection {
         can_fail_over,
         grpc,
         send_bytes_max: options.send_bytes_max,

@@ -77,12 +77,7 @@ impl Client {
         tokens: Option<Arc<TokenCache>>,
     ) -> Services {
         let pool = Arc::clone(&self.pool);
-        Services::with_history_of(Arc::new(RemoteCluster {
-            pool,
-            timeout: self.timeout,
-            retry_period,
-            tokens,
-        }))
+        Services::of(Arc::new(RemoteCluster { pool, timeout: self.timeout, retry_period, tokens }))
     }
 }
 

@@ -4,10 +4,9 @@
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
-use proto::limits::LimitAction;
 use proto::{
-    DIVERTED, MigrationAction, OUT_OF_SERVICE, Reason, autopilotpb, etcdserverpb as pb, health,
-    historypb, inspectpb, limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
+    DIVERTED, OUT_OF_SERVICE, Reason, autopilotpb, etcdserverpb as pb, health, historypb,
+    inspectpb, limitspb, migratepb, repairpb, upgradepb, v3electionpb, v3lockpb,
 };
 use tonic::Code;
 
@@ -147,19 +146,8 @@ impl RequestPolicy for pb::AlarmRequest {
 
 impl RequestPolicy for pb::DowngradeRequest {
     fn retry_policy(&self) -> RetryPolicy {
-        // etcdd also uses `Downgrade` as the legacy encoding of its migration and limits RPCs.
-        let is_query = self.action == i32::from(DowngradeAction::Validate)
-            || MigrationAction::of(self.action).is_some_and(MigrationAction::only_reads)
-            || LimitAction::of(self.action).is_some_and(LimitAction::only_reads);
+        let is_query = self.action == i32::from(DowngradeAction::Validate);
         if is_query { RetryPolicy::Idempotent } else { RetryPolicy::AtMostOnce }
-    }
-
-    fn response_time(&self) -> ResponseTime {
-        if self.action == MigrationAction::Hash.number() {
-            ResponseTime::Unlimited
-        } else {
-            ResponseTime::Short
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Client methods for etcdd's `Upgrade` service, which completes a rolling upgrade by raising the
-//! command level: the set of replicated features that the cluster has enabled. etcd, and etcdd up
-//! to 0.1.2, reject these RPCs with [`Code::Unimplemented`](crate::Code).
+//! command level: the set of replicated features that the cluster has enabled. etcd rejects
+//! these RPCs with [`Code::Unimplemented`](crate::Code).
 
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use proto::upgradepb::{FinishRequest, FinishResponse, StatusRequest, StatusResponse};

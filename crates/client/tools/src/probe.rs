@@ -36,8 +36,7 @@ pub enum V2Support {
     Served,
 }
 
-/// Returns the etcdd release and commit at `endpoint`, or `None` for etcd and for etcdd before
-/// 0.1.3.
+/// Returns the etcdd release and commit at `endpoint`, or `None` for etcd.
 ///
 /// # Errors
 ///

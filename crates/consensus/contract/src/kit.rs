@@ -22,7 +22,3 @@ pub use random::Random;
 pub use start::{first_state, may_campaign_early, may_forget_leader};
 pub use unapplied::Unapplied;
 pub use writes::Writes;
-
-// An alias for backward compatibility.
-#[doc(hidden)]
-pub use self::ApplyProgress as Applying;

@@ -58,7 +58,3 @@ pub use status::{PeerState, PeerStatus, Role, Status};
 // Re-exported because the trait's methods take them. A `Marker` is Raft's snapshot metadata, and a
 // `TermRun` is a run of entries with the same term.
 pub use raftlog::{Marker, TermRun};
-
-// An alias for backward compatibility.
-#[doc(hidden)]
-pub use self::StartMismatch as Misfit;

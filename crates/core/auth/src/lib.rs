@@ -44,5 +44,3 @@ pub use reversed::TreeOrder;
 pub use store::{Access, Auth, Caller, Change, ROOT};
 
 pub use refusal::AuthRefusal;
-#[doc(hidden)]
-pub use refusal::AuthRefusal as Refusal;

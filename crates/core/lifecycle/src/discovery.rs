@@ -80,7 +80,6 @@ pub struct ClusterReport {
     /// The IDs of replaced members, whose machines may rejoin.
     pub replaced: Vec<u64>,
     /// The member's timeline.
-    #[serde(default)]
     pub timeline: Timeline,
 }
 

@@ -72,10 +72,9 @@ pub struct TimelineReport {
     pub has_leader: bool,
     /// The peer URLs that the member advertises, or is registered with.
     pub peer_urls: Vec<String>,
-    /// The member IDs that the cluster has removed, if it descends from another timeline. etcdd
-    /// 0.1.4 does not report them.
+    /// The member IDs that the cluster has removed, if it descends from another timeline.
     pub removed: Option<Vec<u64>>,
-    /// The member's fork history. etcdd 0.1.4 does not report it.
+    /// The member's fork history.
     #[serde(flatten)]
     pub forks: ForkHistory,
 }

@@ -65,7 +65,6 @@ mod availability;
 pub mod bootstrap_check;
 pub mod changes;
 pub mod checkpoints;
-mod compat;
 pub mod discovery;
 mod effect;
 mod facts;
@@ -82,7 +81,6 @@ pub mod timeline_monitor;
 mod wait;
 
 pub use availability::{Requirements, ServingStatus, UnavailableReason};
-pub use compat::Ending;
 pub use effect::{
     ConversionStatus, Effect, Event, ExitAction, FailureCause, ForceHazard, SetAsideReason,
     StartRefusal,

@@ -10,10 +10,7 @@ use units::{Index, NodeId, Position};
 use crate::fencing::TimelineRecord;
 
 /// The suffix of the error message of a member whose log is outdated.
-pub(crate) const OUTDATED_LOG_SUFFIX: &str = "its data directory is an old copy or was emptied";
-
-/// The prefix of the error message of a member whose journal has lost entries.
-pub(crate) const JOURNAL_LOSS_PREFIX: &str = "the journal's database has lost acknowledged entries";
+const OUTDATED_LOG_SUFFIX: &str = "its data directory is an old copy or was emptied";
 
 /// Why a member has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,7 +53,7 @@ pub enum StopReason {
     },
     /// The journal, the external database that stores the log with `--consensus=journal`, lacks
     /// entries that it has acknowledged.
-    #[error("{JOURNAL_LOSS_PREFIX}: {0}")]
+    #[error("the journal's database has lost acknowledged entries: {0}")]
     JournalLoss(Loss),
     /// This member has converted its etcd data directory for a mixed ("open") cluster, which etcd
     /// members can still join. But a majority has converted for an etcdd-only ("closed") cluster.
@@ -138,16 +135,13 @@ pub enum StopReason {
     Unfit(String),
     /// The member is fenced: it must not run again, because its cluster was replaced by a restore
     /// or by `--force-new-cluster` on another member. The record has the details.
-    #[doc(hidden)]
     #[error("{}", .0.fence().map(ToString::to_string).unwrap_or_default())]
     Fenced(Box<TimelineRecord>),
     /// This start and the previous one both had `--force-new-cluster`, and no other voter has
     /// responded in time. The member restarts to force a new cluster.
-    #[doc(hidden)]
     #[error("no other voter has responded, so the next start with --force-new-cluster forces")]
     ForceDue,
     /// The member has bootstrapped without data, but the given peer was restored from a snapshot.
-    #[doc(hidden)]
     #[error(
         "member {0} was restored from a snapshot, but this member has started empty; move its \
          data directory away; then restore the same snapshot here if that cluster has not served \

@@ -72,13 +72,6 @@ impl Reader<'_> {
         })
     }
 
-    /// Alias of [`counter`](Self::counter).
-    #[must_use]
-    #[deprecated(since = "0.1.5", note = "use `counter`")]
-    pub fn tally(&self, keys: &Interval, at: Revision) -> Option<Counter<'_>> {
-        self.counter(keys, at)
-    }
-
     /// Finishes a counter, and returns the same number as [`count`](Self::count). `keys` must be
     /// the counter's interval.
     ///

@@ -92,25 +92,3 @@ pub use revision::RevisionKey;
 pub use store::{Snapshot, Store};
 pub use tables::{KEY_TABLES, PLAIN_KEY_BYTES_MAX};
 pub use usage::Usage;
-
-/// Alias of [`Counter`] from the first release. Code written for that release still compiles:
-///
-/// ```
-/// # #![expect(deprecated)]
-/// use backend::Part::{Keys, Records};
-/// use mvcc::{Interval, KEY_BYTES_MAX, Reader, Tally};
-///
-/// fn tally<'a>(reader: &'a Reader<'_>, keys: &Interval) -> Option<Tally<'a>> {
-///     reader.tally(keys, reader.newest())
-/// }
-/// assert!(Keys != Records && KEY_BYTES_MAX > 0);
-/// ```
-#[doc(hidden)]
-pub use counter::Counter as Tally;
-/// Alias of [`PLAIN_KEY_BYTES_MAX`] from the first release.
-#[doc(hidden)]
-pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;
-
-// Aliases from earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use self::{ScannedRecord as Found, SupersededVersion as Former};

@@ -97,5 +97,3 @@ pub use consensus::{
 };
 
 pub use effect::NodeRejection;
-#[doc(hidden)]
-pub use effect::NodeRejection as Refusal;

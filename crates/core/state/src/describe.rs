@@ -22,8 +22,12 @@ pub fn command(command: &Command) -> String {
             format!("alarm:{{memberID:{}}}", request.member_id)
         }
         CommandOp::RecordBackup(_) => "record_backup:{}".into(),
-        CommandOp::SetRegistry(registry) => format!("set_registry:{{size:{}}}", registry.len()),
-        CommandOp::ChangeLimits(change) => format!("change_limits:{{size:{}}}", change.len()),
+        CommandOp::SetRegistry(registry) => {
+            format!("set_registry:{{size:{}}}", registry.bytes().len())
+        }
+        CommandOp::ChangeLimits(change) => {
+            format!("change_limits:{{size:{}}}", change.bytes().len())
+        }
         CommandOp::ChangeUsers(change) => user_change(change),
         CommandOp::Checkpoint(request) => {
             format!("lease_checkpoint:{{checkpoints:{}}}", request.checkpoints.len())

@@ -55,10 +55,6 @@ impl Level {
     /// The highest level that this release supports.
     pub const NEWEST: Self = Self(13);
 
-    /// The level from which data directories contain a placeholder file that makes etcd refuse
-    /// them. Older etcdd releases would mistake a directory with that file for one of etcd's.
-    pub const PLACEHOLDER: Self = Self(5);
-
     /// The level from which the v2 store can be written.
     pub const V2: Self = Self(6);
 
@@ -82,12 +78,10 @@ impl Level {
     pub const SHARED_SETTINGS: Self = Self(12);
 
     /// The level from which the cluster keeps a ledger of its own backups.
-    #[doc(hidden)]
     pub const BACKUPS: Self = Self(13);
 
     /// The level from which a host that has missed a CA rotation is locked out until it presents a
     /// token.
-    #[doc(hidden)]
     pub const CA_ROTATION_LOCKOUT: Self = Self(13);
 
     /// The level of a state that was restored or converted from etcd. It is the lowest that

@@ -57,7 +57,6 @@ pub mod v2;
 
 mod apply;
 mod codec;
-mod compat;
 mod config;
 mod divergence;
 mod export;
@@ -80,12 +79,9 @@ pub use apply::stats::{ApplyStats, CommandKind};
 pub use apply::txn::{is_read_only, is_serializable};
 pub use backend::Fault;
 pub use codec::entry::{decode, encode, required_level};
-pub use codec::operation::{
-    CommandOp, MembersDigest, V2Write, change_limits, record_backup, set_registry,
-};
+pub use codec::operation::{CommandOp, Encoded, MembersDigest, OwnCommand, V2Write};
 pub use codec::routine::RoutineWrite;
 pub use codec::users::{UserChange, UserQuery};
-pub use compat::Outcome;
 pub use config::Config;
 pub use export::{StateExport, TABLES};
 pub use halt::Halt;
@@ -104,7 +100,6 @@ pub use records::timeline::with_timeline;
 pub use records::users::{AuthCommandReport, TokenChange};
 pub use refusal::Refusal;
 pub use retention::Retention;
-#[doc(hidden)]
 pub use tables::applied_position;
 pub use verdict::{Completion, Verdict};
 
@@ -115,10 +110,3 @@ pub use proto::etcdserverpb::InternalRaftRequest as Command;
 pub use auth::{self, Auth};
 pub use lease::{Config as LeaseConfig, RemainingTtl, RenewalOutcome};
 pub use mvcc::{Budget, Snapshot};
-
-// Aliases that keep released names working.
-#[doc(hidden)]
-pub use self::{
-    AuthCommandReport as Managed, CommandKind as Kind, CommonVersion as Common,
-    JoinParallel as Together,
-};

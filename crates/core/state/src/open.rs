@@ -20,8 +20,8 @@
 //! version](crate::Published::open_version): the etcd version that the cluster is open for. While
 //! that record exists, a member proposes only what that etcd version understands (`proposals.rs`),
 //! and checks some commands before proposing them (`patch_releases.rs`). The record is written by
-//! [`seed`], [`stream_from_etcd`](crate::database::stream_from_etcd) and [`reopen`]. It is removed
-//! by [`finish`], and by any other entry that raises the level.
+//! [`seed`], [`stream_from_etcd`](crate::database::stream_from_etcd) and [`ClusterTransition::Reopen`]. It is removed
+//! by [`ClusterTransition::Finish`], and by any other entry that raises the level.
 //!
 //! Applying etcd's v2 API writes also needs that record, because only a member of a mixed cluster
 //! tracks the index of etcd's v2 store (`v2.rs`).
@@ -46,10 +46,10 @@ pub use self::rules::incompatibility;
 pub use self::store_json::{
     V2StoreSnapshot, read_store, read_store_without_data, read_v2, write_store,
 };
-pub use self::transitions::{finish, reopen, seed, seed_origin};
+pub use self::transitions::{seed, seed_origin};
 pub use self::v2::{V2Content, is_refused_by_version, v2_index_increment};
 pub use crate::codec::etcd_v2::V2Request;
-pub use crate::codec::operation::{ClusterTransition, remember_origin, transition};
+pub use crate::codec::operation::{ClusterTransition, transition};
 pub use crate::codec::undecodable::UndecodableCommand;
 pub use crate::divergence::DivergenceRisk;
 pub use crate::records::out_of_service::OutOfService;

@@ -67,7 +67,6 @@ pub struct Published {
 
 impl Published {
     /// Returns whether the first change in `revision` deletes a key that was attached to `lease`.
-    #[doc(hidden)]
     pub fn deletes_leased_key(&self, revision: Revision, lease: LeaseId) -> Result<bool, Fault> {
         let (reader, first, mut key) = (self.snapshot.reader(), RevisionKey::first(revision), None);
         self.snapshot.each_change(first..=first, &mut |change| {
@@ -187,7 +186,6 @@ impl Published {
 
     /// Returns whether this state was reached from `earlier` only by applying entries, without a
     /// snapshot or a repair.
-    #[doc(hidden)]
     #[must_use]
     pub fn descends_from(&self, earlier: &Self) -> bool {
         // All states that one `Machine` publishes share this allocation.
@@ -199,7 +197,6 @@ impl Published {
     /// # Errors
     ///
     /// Fails if the storage engine does.
-    #[doc(hidden)]
     pub fn backup_ledger(&self) -> Result<BackupLedger, Fault> {
         backups::read(&**self.snapshot.view())
     }

@@ -40,6 +40,12 @@ pub enum Refusal {
     /// The TTL is too large.
     #[error("the TTL is too large")]
     LeaseTtlTooLarge,
+    /// The quota or the user's limit that is to be deleted does not exist.
+    #[error("there is no such limit")]
+    LimitNotFound,
+    /// The limit's name is empty or too long, or the cluster would have too many limits.
+    #[error("the limit is invalid, or there would be too many limits")]
+    LimitOutOfBounds,
     /// The member already exists.
     #[error("the member already exists")]
     MemberExists,
@@ -57,6 +63,12 @@ pub enum Refusal {
     /// A peer URL belongs to another member.
     #[error("a peer URL belongs to another member")]
     PeerUrlExists,
+    /// Another change of the registry was applied first.
+    #[error("the registry has changed since it was read")]
+    RegistryChanged,
+    /// The registry would exceed its size limit.
+    #[error("the registry is full")]
+    RegistryFull,
     /// The cluster would have too many learners.
     #[error("the cluster would have too many learners")]
     TooManyLearners,

@@ -128,7 +128,6 @@ pub(crate) fn encode_position(position: Position) -> Vec<u8> {
 /// # Errors
 ///
 /// Fails if the storage engine does, or the record is malformed.
-#[doc(hidden)]
 pub fn applied_position(view: &dyn View) -> Result<Position, Fault> {
     Ok(read_position(view)?.0)
 }

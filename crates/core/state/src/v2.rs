@@ -9,8 +9,8 @@
 //! [sync](Request::sync) request is applied. The state machine has no wall clock, so its owner must
 //! propose that request at [`Store::next_expiry_ns`].
 //!
-//! A request is encoded as a range with an empty key, because `Command` is a released type and
-//! cannot get new fields. Its response is a [`Verdict::V2`](crate::Verdict::V2).
+//! A request is proposed as an [`OwnCommand::V2`](crate::OwnCommand::V2), and its response is a
+//! [`Verdict::V2`](crate::Verdict::V2).
 
 use auth::Auth;
 use backend::{Fault, View};
@@ -19,7 +19,7 @@ pub use v2store::{
     Request, Scope, Store, Summary, WatchCursor,
 };
 
-pub use crate::codec::operation::{v2_command as command, v2_request as request};
+pub use crate::codec::operation::v2_request as request;
 use crate::published::Published;
 use crate::refusal::Refusal;
 

@@ -19,39 +19,17 @@ macro_rules! injected_bug {
     };
 }
 
-/// The released name of [`injected_bug!`](crate::injected_bug!).
-#[deprecated(since = "0.1.5", note = "use `injected_bug!`")]
-#[macro_export]
-macro_rules! planted {
-    ($bug:ident) => {
-        $crate::injected_bug!($bug)
-    };
-}
-
-/// Defines [`PlantedBug`] from a list of names and descriptions. The bugs before the semicolon also
-/// form the smaller enum [`Bug`].
+/// Defines [`PlantedBug`] from a list of names and descriptions.
 macro_rules! bugs {
-    ($($bug:ident => $description:literal),*; $($later:ident => $later_description:literal,)*) => {
-        bugs!(@enum
-            /// A deliberate bug that can be switched on.
-            #[non_exhaustive]
-            PlantedBug: $($bug => $description,)* $($later => $later_description,)*
-        );
-        bugs!(@enum
-            /// The first variants of [`PlantedBug`], as an exhaustive enum that stays for
-            /// compatibility.
-            Bug: $($bug => $description,)*
-        );
-    };
-    (@enum $(#[$attribute:meta])* $name:ident: $($bug:ident => $description:literal,)*) => {
-        $(#[$attribute])*
+    ($($bug:ident => $description:literal,)*) => {
+        /// A deliberate bug that can be switched on.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u32)]
-        pub enum $name {
+        pub enum PlantedBug {
             $(#[doc = $description] $bug),*
         }
 
-        impl $name {
+        impl PlantedBug {
             /// All bugs with their descriptions.
             pub const ALL: &[(Self, &'static str)] = &[$((Self::$bug, $description)),*];
         }
@@ -108,7 +86,7 @@ bugs! {
     UnsettledStart => "A start does not rewrite data that a failed sync may have left unsynced.",
     VoteNotSynced => "A write without entries is reported as durable before it is synced.",
     WorkOvertaken => "An owner receives new work before older work in its queue.",
-    YoungHistoryCompacted => "Automatic compaction removes history that must still be kept.";
+    YoungHistoryCompacted => "Automatic compaction removes history that must still be kept.",
 
     AlarmNotCleared => "A repaired member leaves its CORRUPT alarm raised.",
     CompactedHashCompared => "A false alarm: a hash is compared after a compaction changed it.",
@@ -192,27 +170,4 @@ impl PlantedBug {
     pub const fn is_planted(self) -> bool {
         false
     }
-}
-
-/// Like [`PlantedBug::plant`], for a [`Bug`].
-#[cfg(feature = "planted")]
-#[deprecated(since = "0.1.5", note = "use `PlantedBug::plant`")]
-pub fn plant(bug: Option<Bug>) {
-    PlantedBug::plant(bug.map(|bug| PlantedBug::ALL[bug as usize].0));
-}
-
-/// Like [`PlantedBug::is_planted`], for a [`Bug`].
-#[cfg(feature = "planted")]
-#[must_use]
-#[deprecated(since = "0.1.5", note = "use `PlantedBug::is_planted`")]
-pub fn is(bug: Bug) -> bool {
-    PlantedBug::ALL[bug as usize].0.is_planted()
-}
-
-/// Like [`PlantedBug::is_planted`], for a [`Bug`].
-#[cfg(not(feature = "planted"))]
-#[must_use]
-#[deprecated(since = "0.1.5", note = "use `PlantedBug::is_planted`")]
-pub const fn is(_bug: Bug) -> bool {
-    false
 }

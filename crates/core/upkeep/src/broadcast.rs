@@ -22,8 +22,7 @@ const PENDING_MAX: Duration = Duration::from_secs(1_800);
 /// The response or error of each member.
 pub(crate) type PeerResponses = BTreeMap<NodeId, Result<PeerResponse, TaskError>>;
 
-/// Returns whether the member received the request but does not implement it, as with etcd or an
-/// older release. A member that is down or fails produces a different error.
+/// Returns whether the member received the request but does not implement it, as with etcd. A member that is down or fails produces a different error.
 pub(crate) fn is_unsupported(response: &Result<PeerResponse, TaskError>) -> bool {
     matches!(response, Err(TaskError::Call(CallError::NoAnswer)))
 }
@@ -37,12 +36,11 @@ pub(crate) fn reported_version(responses: &PeerResponses, id: NodeId) -> Option<
 }
 
 /// Returns the highest command level (set of replicated features) that a member supports, or `None`
-/// if the request failed. A member that does not implement the request supports only the first
-/// level.
+/// if the request failed.
 pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Level> {
     match responses.get(&id)? {
         Ok(PeerResponse::Level(level)) => Some(Level(u16::try_from(*level).unwrap_or(u16::MAX))),
-        response => is_unsupported(response).then_some(Level::FIRST),
+        _ => None,
     }
 }
 

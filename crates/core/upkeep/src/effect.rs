@@ -116,8 +116,7 @@ pub enum Task {
         leader_term: Option<Term>,
     },
     /// Create a second storage engine, and durably store a repair's copy of the state in it. The
-    /// data arrives either as a snapshot with this sender and header, or through
-    /// [`StoreChunk`](Self::StoreChunk). The output is [`TaskOutput::Copy`].
+    /// data arrives as a snapshot with this sender and header. The output is [`TaskOutput::Copy`].
     ReceiveCopy {
         /// The member that sends the copy.
         from: NodeId,
@@ -148,9 +147,9 @@ pub enum Task {
     },
     /// Read the [`TaskOutput::ConsensusStatus`].
     ConsensusStatus,
-    /// Pass the next chunk of data to [`ReceiveCopy`](Self::ReceiveCopy). An empty chunk marks the
-    /// end.
-    StoreChunk(Bytes),
+    /// Tell [`ReceiveCopy`](Self::ReceiveCopy) that no more data arrives, so that it finishes even if
+    /// data is missing.
+    EndCopy,
     /// Transfer leadership to this voter, and wait until it is the leader.
     TransferLeader(NodeId),
 }

@@ -76,10 +76,6 @@ pub enum RepairError {
         /// The digest of the majority.
         confirmed: Digest,
     },
-    /// A member did not respond to the first step of the repair, so its release may not support
-    /// repairs.
-    #[error("the peer gave no answer; if it runs a version of etcdd without repairs, upgrade it")]
-    Ignored,
     /// A step failed on the given member.
     #[error("member {0}: {1}")]
     Member(NodeId, Box<Self>),
@@ -109,11 +105,6 @@ pub enum RepairError {
     /// has restarted.
     #[error("it keeps no state for this repair, because it lags or has restarted")]
     NoState,
-    /// The member under repair runs an older release, and requested the copy in RPC responses. The
-    /// voter rejects that, because any caller could obtain the data that way. It sends a copy only
-    /// to a member's registered peer URL.
-    #[error("it sends a copy only to a peer URL; upgrade the member that is repaired")]
-    OldProtocol,
     /// The cluster is mixed ("open"): etcd members may belong to it, and they can neither confirm
     /// nor send a copy.
     #[error(

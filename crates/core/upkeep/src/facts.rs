@@ -28,8 +28,7 @@ pub(crate) struct UpkeepFacts {
     pub(crate) state: Published,
     /// Whether the keyspace contains a live key, by the rules of etcd's hash. It is computed only
     /// in a mixed cluster, and is true otherwise. Without a live key, a hash mismatch is
-    /// inconclusive: etcd's hash then depends on the progress of its compaction, and etcdd up to
-    /// 0.1.2 can compute a different hash.
+    /// inconclusive: etcd's hash then depends on the progress of its compaction.
     pub(crate) has_keys: bool,
     /// The current term, if this member is the leader and has applied all entries of earlier terms.
     pub(crate) leader_term: Option<Term>,

@@ -377,7 +377,6 @@ impl Upkeep {
             RepairAction::Mark => retained.mark(io, step)?,
             RepairAction::Digest => retained.digest(io, step)?,
             RepairAction::Send => retained.send(io, step)?,
-            RepairAction::Chunk => Err(RepairError::OldProtocol),
             RepairAction::Release => Ok(retained.release(step)),
         })
     }

@@ -20,8 +20,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use state::open::{ClusterTransition, finish, remember_origin, reopen};
-use state::{Command, Level, Members, Published, Refusal, Version};
+use state::open::ClusterTransition;
+use state::{Level, Members, Published, Refusal, Version};
 use tracing::warn;
 use units::Time;
 
@@ -167,10 +167,10 @@ impl MigrationRequest {
                 }));
                 Ok(if !reopens && !is_open {
                     // No member considers the cluster mixed, so there is nothing to finish. It is
-                    // at the first level only because some members run etcdd 0.1.0.
+                    // at the first level only because nobody has run `upgrade finish`.
                     done
                 } else if blockers.is_empty() {
-                    let command = transition_command(transition, members);
+                    let command = transition.command(members);
                     PhaseResult::Next(Proposing(io.propose_urgently(command)))
                 } else {
                     PhaseResult::End(blocked(blockers.clone()))
@@ -203,7 +203,9 @@ impl MigrationRequest {
                 }
                 // Lower levels cannot store the version.
                 let version = self.etcd_version.filter(|_| facts.state.level >= Level::CORRECTED);
-                let task = version.map(|version| io.propose_urgently(remember_origin(version)));
+                let task = version.map(|version| {
+                    io.propose_urgently(state::OwnCommand::RecordOrigin(version).into())
+                });
                 Ok(task.map_or(done, |task| PhaseResult::Next(StoringEtcdVersion(task))))
             }
             StoringEtcdVersion(task) => Ok(finish_after_storing_version(io.result(*task)?.err())),
@@ -249,13 +251,6 @@ pub(crate) fn status(facts: &UpkeepFacts) -> PeerStatusReport {
         speaks_etcd: facts.config.speaks_etcd,
         is_replica: facts.member_info.is_replica,
         auth_digest: facts.auth_digest,
-    }
-}
-
-fn transition_command(transition: &ClusterTransition, members: &Members) -> Command {
-    match transition {
-        ClusterTransition::Finish => finish(members),
-        ClusterTransition::Reopen(version) => reopen(members, *version),
     }
 }
 
@@ -332,8 +327,7 @@ fn blocker_in_status(
 ) -> Option<&'static str> {
     Some(match (transition, status) {
         (ClusterTransition::Finish, None) => "runs etcd, or is not reachable",
-        (ClusterTransition::Reopen(_), None) => "runs an older etcdd, or is not reachable",
-        (_, Some(peer)) if !is_migration_level(peer.supported_level) => "runs an older etcdd",
+        (ClusterTransition::Reopen(_), None) => "is not reachable",
         (ClusterTransition::Finish, Some(_)) => return None,
         (_, Some(peer)) if !peer.speaks_etcd => {
             "does not speak etcd's protocol, which needs the transport grpc and the feature \
@@ -406,7 +400,6 @@ mod tests {
         assert_eq!(blocker_in_status(&transition, Some(READY)), None);
         for (status, expected) in [
             (None, "not reachable"),
-            (Some(PeerStatusReport { supported_level: 6, ..READY }), "older etcdd"),
             (Some(PeerStatusReport { speaks_etcd: false, ..READY }), "transport-etcd"),
             (Some(PeerStatusReport { level: 0, ..READY }), "command level"),
         ] {
@@ -421,7 +414,8 @@ mod tests {
     #[test]
     fn migration_commands_are_not_mistaken_for_repair_marks() {
         let members = Members::default();
-        for command in [finish(&members), reopen(&members, VERSION)] {
+        let transitions = [ClusterTransition::Finish, ClusterTransition::Reopen(VERSION)];
+        for command in transitions.map(|transition| transition.command(&members)) {
             let (kind, data) = (EntryKind::Normal, state::encode(&command));
             assert_eq!(RepairMark::of(&Entry { kind, term: Term(1), index: Index(1), data }), None);
         }

@@ -53,43 +53,39 @@ pub enum PeerRequest {
     #[prost(int64, tag = "5")]
     Hash(i64),
     /// Requests the highest command level (set of replicated features) that the member supports.
-    /// Releases without command levels do not respond.
     #[prost(message, tag = "6")]
     Level(()),
-    /// Requests a hash for a corruption check. Releases without these checks do not respond.
+    /// Requests a hash for a corruption check.
     #[prost(message, tag = "7")]
     CheckHash(CheckHashRequest),
-    /// Runs one step of a repair. Releases without repairs do not respond.
+    /// Runs one step of a repair.
     #[prost(message, tag = "8")]
     Repair(RepairStep),
-    /// Requests the member's [`PeerStatusReport`]. Neither etcd nor releases without mixed clusters
-    /// respond.
+    /// Requests the member's [`PeerStatusReport`]. etcd does not respond.
     #[prost(message, tag = "9")]
     Status(()),
     /// Queries whether the member has found the PostgreSQL database that holds the log (the
     /// journal) to be full. Only members that use a journal send this.
     #[prost(message, tag = "10")]
     JournalFull(()),
-    /// Requests the member's etcdd release. Neither etcd nor releases up to 0.1.2 respond.
+    /// Requests the member's etcdd release. etcd does not respond.
     #[prost(message, tag = "11")]
     Release(()),
-    /// Requests the member's [`ProbeReport`]. Releases without health probes do not respond.
+    /// Requests the member's [`ProbeReport`].
     #[prost(message, tag = "12")]
     Probe(()),
-    /// Requests the member's [`ReconcilerSettings`]. Releases without a reconciler do not respond.
+    /// Requests the member's [`ReconcilerSettings`].
     #[prost(message, tag = "13")]
     ReconcilerSettings(()),
-    /// Requests the cluster events that the member has recorded since it started. Releases that
-    /// record none do not respond.
+    /// Requests the cluster events that the member has recorded since it started.
     #[prost(message, tag = "14")]
     Events(()),
-    /// Requests the member's [`PeerFeatures`]. Neither etcd nor releases up to 0.1.4 respond.
-    #[doc(hidden)]
+    /// Requests the member's [`PeerFeatures`]. etcd does not respond.
     #[prost(message, tag = "15")]
     Features(()),
 }
 
-/// A response to a [`PeerRequest`].
+/// A response to a [`PeerRequest`]. Tag 11 is reserved.
 #[derive(Clone, PartialEq, Oneof)]
 #[non_exhaustive]
 pub enum PeerResponse {
@@ -124,10 +120,6 @@ pub enum PeerResponse {
     /// The digest of the state that the member retains for a repair.
     #[prost(message, tag = "10")]
     Digest(Digest),
-    /// The next chunk of the retained state. Only releases without [`RepairAction::Send`] send
-    /// this.
-    #[prost(bytes = "bytes", tag = "11")]
-    Chunk(Bytes),
     /// The reason why a repair step failed.
     #[prost(string, tag = "12")]
     RepairFailed(String),
@@ -142,8 +134,7 @@ pub enum PeerResponse {
     #[prost(bool, tag = "15")]
     JournalFull(bool),
     /// The reason why the member is out of service, that is, why it votes but does not serve its
-    /// data. This is sent instead of [`Status`](Self::Status), so that even releases up to 0.1.2 do
-    /// not treat the member as ready.
+    /// data. This is sent instead of [`Status`](Self::Status), so that no peer treats the member as ready.
     #[prost(string, tag = "16")]
     OutOfService(String),
     /// The member's etcdd release.
@@ -162,13 +153,11 @@ pub enum PeerResponse {
     #[prost(message, tag = "21")]
     Events(EventList),
     /// The response to [`PeerRequest::Features`].
-    #[doc(hidden)]
     #[prost(message, tag = "22")]
     Features(PeerFeatures),
 }
 
 /// A member's settings that let its peers skip unnecessary work.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PeerFeatures {
     /// The format in which the member accepts a snapshot as raw storage engine files; empty if it
@@ -237,8 +226,8 @@ pub struct PeerStatusReport {
     /// Whether the member is a read replica, which stays a learner.
     #[prost(bool, tag = "5")]
     pub is_replica: bool,
-    /// A hash of the users, the roles and the auth revision, without passwords. Releases up to
-    /// 0.1.2 do not send it.
+    /// A hash of the users, the roles and the auth revision, without passwords. `None` in an
+    /// etcdd-only cluster.
     #[prost(fixed32, optional, tag = "6")]
     pub auth_digest: Option<u32>,
 }
@@ -274,7 +263,7 @@ pub struct LeaseTtlQuery {
     /// The lease ID.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Whether the response should include the lease's keys. Only older releases set this.
+    /// Whether the response should include the lease's keys. Only etcd sets this.
     #[prost(bool, tag = "2")]
     pub keys: bool,
 }
@@ -351,9 +340,6 @@ pub enum RepairAction {
     Mark = 2,
     /// Respond with the digest of the retained state.
     Digest = 3,
-    /// Respond with the next chunk of the retained state. Only releases that lack `Send` serve
-    /// this.
-    Chunk = 4,
     /// Drop the retained state.
     Release = 5,
     /// Sent to the member under repair: start a repair, unless one is running.
@@ -421,7 +407,7 @@ struct RequestEnvelope {
 struct ResponseEnvelope {
     #[prost(
         oneof = "PeerResponse",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     response: Option<PeerResponse>,
 }

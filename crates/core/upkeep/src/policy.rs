@@ -13,8 +13,7 @@ pub(crate) struct UpkeepPolicy {
     pub(crate) pinned: Option<CommonVersion>,
     /// Whether members compare their keys and users in a way that is compatible with etcd's RPCs.
     pub(crate) compares_with_etcd: bool,
-    /// Whether all members run etcdd. A peer that does not implement a request is then an older
-    /// etcdd release, rather than etcd.
+    /// Whether all members run etcdd.
     pub(crate) has_only_etcdd: bool,
     /// Whether a diverged learner raises the CORRUPT alarm. In a mixed cluster it does not, so that
     /// a learner cannot stop the etcd members' writes.

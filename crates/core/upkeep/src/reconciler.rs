@@ -198,7 +198,7 @@ impl Reconciler {
         let (task, incident) = match action {
             ReconcileAction::SetRegistry(registry) => {
                 info!("reason" = %reason, "updating the registry");
-                (io.propose(state::set_registry(*registry), Some(term)), None)
+                (io.propose(state::OwnCommand::SetRegistry(registry).into(), Some(term)), None)
             }
             ReconcileAction::Remove(id) => {
                 warn!("member" = facts.describe(id), "reason" = %reason, "removing a member");

@@ -22,7 +22,7 @@
 //!   to one member, and a `Broadcast` sends it to several. The receiver serves each step in a
 //!   method of the same name. If that takes long, the receiver responds with `Pending`, and the
 //!   step is resent.
-//! - Read `planted!(…)` as `false`. It marks a bug that only the simulator enables.
+//! - Read `injected_bug!(…)` as `false`. It marks a bug that only the simulator enables.
 //!
 //! An operator's request arrives as [`Event::Repair`](crate::Event::Repair). The member that
 //! receives it sends the `Begin` step to the member under repair, and polls it with `Outcome`

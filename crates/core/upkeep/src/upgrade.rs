@@ -8,7 +8,7 @@
 //! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use proto::upgradepb::{MemberRelease, StatusResponse};
@@ -16,7 +16,7 @@ use recovery::TimelineId;
 use state::{CommonVersion, Level};
 use units::NodeId;
 
-use crate::broadcast::{Broadcast, PeerResponses, is_unsupported, reported_level};
+use crate::broadcast::{Broadcast, PeerResponses, reported_level};
 use crate::effect::{Effect, PeerRequestId, Task, TaskId};
 use crate::error::TaskError;
 use crate::event::UpgradeAction;
@@ -28,10 +28,6 @@ use crate::versions::version_command;
 
 /// The maximum number of concurrent requests. Each run of `etcdctl doctor` makes one.
 const REQUESTS_MAX: usize = 16;
-
-/// The releases that do not report their release number, identified by their highest command level.
-const LEGACY_RELEASES: [(Level, &str); 3] =
-    [(Level(0), "0.1.0"), (Level(4), "0.1.1"), (Level(8), "0.1.2")];
 
 /// The upgrade requests in progress.
 #[derive(Default)]
@@ -154,7 +150,9 @@ fn build_status(
         (member_release.id, member_release.name) = (id.0, member.name.clone());
         let peer_level = reported_level(levels, *id);
         member_release.known_level = peer_level.map_or(0, |level| level.0.into());
-        member_release.release = determine_release(facts, peer_level, releases.get(id));
+        if let Some(Ok(PeerResponse::Release(release))) = releases.get(id) {
+            member_release.release.clone_from(release);
+        }
         if facts.state.level < own_level && facts.policy().pinned.is_none() {
             status.obstacles.extend(upgrade_blocker(facts, *id, peer_level));
         }
@@ -171,25 +169,6 @@ fn build_status(
         status.waiting = facts.state.level.later_features().map(String::from).collect();
     }
     status
-}
-
-/// Returns a member's release from its response, or infers it from its highest level. The result is
-/// empty if neither is possible.
-fn determine_release(
-    facts: &UpkeepFacts,
-    peer_level: Option<Level>,
-    response: Option<&Result<PeerResponse, TaskError>>,
-) -> String {
-    match response {
-        Some(Ok(PeerResponse::Release(release))) => release.clone(),
-        // In a mixed cluster the peer may be etcd, so its level does not identify a release.
-        Some(response) if is_unsupported(response) && facts.policy().has_only_etcdd => {
-            let legacy_release =
-                LEGACY_RELEASES.iter().find(|(level, _)| Some(*level) == peer_level);
-            legacy_release.map_or("unknown", |(_, release)| release).to_string()
-        }
-        _ => String::new(),
-    }
 }
 
 /// Returns the reason why a member blocks the upgrade, if it does. `peer_level` is the highest

@@ -24,9 +24,7 @@ use state::{Command, CommonVersion, Level, Published, Version, downgrade_to, wit
 use tracing::{info, warn};
 use units::{NodeId, Term, Time, injected_bug};
 
-use crate::broadcast::{
-    Broadcast, PeerResponses, is_unsupported, reported_level, reported_version,
-};
+use crate::broadcast::{Broadcast, PeerResponses, reported_level, reported_version};
 use crate::config::Config;
 use crate::effect::{Task, TaskId};
 use crate::facts::{LeaderTimer, UpkeepFacts};
@@ -146,8 +144,6 @@ pub(crate) struct VersionMonitor {
     /// The last timeline ID that this member has seen. If the cluster becomes mixed and then
     /// etcdd-only again, this ID is reused, because a lagging member may still have it.
     timeline: Option<TimelineId>,
-    /// Whether any member did not report its level in the previous round.
-    level_was_missing: bool,
     /// The term of the last round.
     term: Term,
     /// The delay before the next round.
@@ -267,7 +263,7 @@ impl VersionMonitor {
 
     /// Proposes the version, level or timeline that the members' responses allow, or pauses.
     fn decide(
-        &mut self,
+        &self,
         io: &mut TaskIo,
         facts: &UpkeepFacts,
         versions: &PeerResponses,
@@ -277,24 +273,19 @@ impl VersionMonitor {
         // Later leaders create no timeline ID while a member is down: it may have a dropped one.
         let is_first =
             facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
-        // A dropped connection is indistinguishable from a release without command levels. So a
-        // missing level is believed only if it is missing in two consecutive rounds.
-        let is_missing = levels.values().any(is_unsupported);
-        let is_certain = mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
         let supported = |id| {
-            is_certain.then_some(())?;
             let was_queried = levels.contains_key(&id) && may_raise;
             let level = if was_queried { reported_level(levels, id)? } else { facts.state.level };
             Some(CommonVersion { version: reported_version(versions, id)?, level })
         };
-        // A provisional timeline needs the support of every member that responded. An older release
-        // ignores the timeline, and might propose a different one after its upgrade.
+        // A provisional timeline needs the support of every member that responded. A member of a
+        // lower level would ignore it, and might propose a different one later.
         let known = levels.keys().filter_map(|id| reported_level(levels, *id));
         let wants_timeline = (is_first || has_provisional_timeline(&facts.state))
             && known.min() >= Some(Level::TIMELINES);
         // A member that was added during this round has no response, so nothing is raised.
         let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
-        let update = timeline_update(&facts.state, wants_timeline).filter(|_| is_certain);
+        let update = timeline_update(&facts.state, wants_timeline);
         match agreed.or(update) {
             Some(common) => self.propose(io, facts, common, wants_timeline),
             None => MonitorPhase::Pausing(io.now + self.interval),

@@ -52,7 +52,6 @@
 
 extern crate alloc;
 
-mod compat;
 mod event;
 mod hub;
 mod matching;
@@ -66,7 +65,6 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
-pub use compat::LazyResponse;
 pub use event::{
     Create, Effect, Event, Filters, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId,
 };
@@ -77,10 +75,4 @@ pub use stored::{EventSpan, PendingResponse, StoredEvents};
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;
 
-// Aliases from earlier releases, kept for compatibility.
-#[doc(hidden)]
-pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};
-
 pub use response::WatchRejection;
-#[doc(hidden)]
-pub use response::WatchRejection as Refusal;

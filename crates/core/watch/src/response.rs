@@ -115,11 +115,6 @@ impl StreamItem {
 }
 
 impl Response {
-    /// Creates a progress response for all watchers of a stream.
-    pub(crate) fn stream_progress(revision: Revision) -> Self {
-        Self { id: NO_WATCHER, revision, body: Body::Progress }
-    }
-
     /// Returns the number of events in the response.
     #[must_use]
     pub fn events(&self) -> usize {

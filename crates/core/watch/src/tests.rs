@@ -17,8 +17,8 @@ use mvcc::{Changes, Interval, LargeRevision, Previous, Snapshot};
 use units::{Revision, Time};
 
 use crate::{
-    Body, Config, Create, Effect, Event, Filters, Hub, LazyResponse, ReadOutcome, ReadRequest,
-    Response, StreamId, StreamItem, WatchId, WatcherCounts,
+    Body, Config, Create, Effect, Event, Filters, Hub, ReadOutcome, ReadRequest, Response,
+    StreamId, StreamItem, WatchId, WatcherCounts,
 };
 
 const STREAM: StreamId = StreamId(7);
@@ -481,18 +481,6 @@ fn a_resume_point_has_a_revision_only_if_every_watcher_can_resume_after_it() {
     world.handle(Event::ResumePointsAfterCompactions { stream: STREAM });
     world.handle(Event::Compacted { revision: Revision(4) });
     assert_eq!(world.take_responses(), ["resume after 4"]);
-}
-
-#[test]
-fn the_released_form_marks_receipts_and_resume_points_with_flags() {
-    let released = |item| {
-        let lazy = LazyResponse::from(item);
-        (format_response(&lazy.response), lazy.is_receipt, lazy.is_resume_point)
-    };
-    assert_eq!(released(StreamItem::Receipt), ("-1 progress (0)".into(), true, false));
-    assert_eq!(released(StreamItem::ResumePoint(None)), ("-1 progress (0)".into(), false, true));
-    let known = StreamItem::ResumePoint(Some(Revision(4)));
-    assert_eq!(released(known), ("-1 progress (4)".into(), false, true));
 }
 
 #[test]

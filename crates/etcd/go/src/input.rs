@@ -31,11 +31,17 @@ pub fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Like [`read_input`], but returns a string.
+/// Like [`read_input`], but decodes the text: as UTF-8, unless a byte order mark says otherwise.
 ///
 /// # Errors
 ///
-/// Fails if the file cannot be read or is not UTF-8.
+/// Fails if the file cannot be read or decoded.
 pub fn read_input_to_string(path: &Path) -> io::Result<String> {
-    io::read_to_string(&read_input(path)?[..])
+    match encoding_rs::UTF_8.decode(&read_input(path)?) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, encoding, true) => {
+            let message = format!("the file does not contain valid {}", encoding.name());
+            Err(io::Error::new(io::ErrorKind::InvalidData, message))
+        }
+    }
 }

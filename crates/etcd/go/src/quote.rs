@@ -30,9 +30,9 @@ pub fn escape_all(bytes: &[u8]) -> String {
 
 fn push_byte(text: &mut String, byte: u8) {
     text.push_str("\\x");
-    for digit in [byte >> 4, byte & 15] {
-        text.push(char::from(b"0123456789abcdef"[usize::from(digit)]));
-    }
+    text.push_str(
+        base16ct::lower::encode_str(&[byte], &mut [0; 2]).expect("a byte has two digits"),
+    );
 }
 
 fn push_escaped(quoted: &mut String, character: char) {

@@ -20,7 +20,7 @@ use x509_cert::{Certificate, TbsCertificate};
 
 use crate::bundle;
 use crate::error::Error;
-use crate::token::{decode_hex, encode_hex, hash, new_secret, serial_of};
+use crate::token::{hash, new_secret, serial_of};
 
 /// The lifetime of a generated CA, and the limit for any certificate. It is meant to outlast the
 /// cluster.
@@ -87,7 +87,10 @@ impl PrivateKey {
     #[must_use]
     pub fn for_certificate(certificate: &ParsedCertificate, keys: &str) -> Option<Self> {
         let mut keys = bundle::keys(keys).into_iter().flat_map(|key| KeyPair::from_pem(&key));
-        keys.find(|key| certificate.public_key().ends_with(&encode_hex(key.der_bytes()))).map(Self)
+        keys.find(|key| {
+            certificate.public_key().ends_with(&base16ct::lower::encode_string(key.der_bytes()))
+        })
+        .map(Self)
     }
 
     /// Returns the public key, in the format that [`CertificateAuthority::sign`] takes.
@@ -175,8 +178,8 @@ impl CertificateAuthority {
             return Err(Error("the public key is not a point on the curve P-256".to_owned()));
         }
         let mut params = params(spec.name, spec.hosts, spec.lifetime)?;
-        let serial =
-            decode_hex(spec.serial).ok_or_else(|| Error("bad serial number".to_owned()))?;
+        let serial = base16ct::mixed::decode_vec(spec.serial)
+            .map_err(|_| Error("bad serial number".to_owned()))?;
         params.serial_number = Some(serial.into());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match spec.usage {

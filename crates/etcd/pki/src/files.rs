@@ -37,10 +37,9 @@ pub(crate) fn read_if_present(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// Reads a password from a file, without the byte order mark and trailing newlines that editors
-/// add.
+/// Reads a password from a file, without the trailing newlines that editors add.
 pub fn read_password(path: &Path) -> Result<String, Error> {
-    match read(path)?.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    match read(path)?.trim_end_matches(['\r', '\n']) {
         "" => Err(Error(format!("{} has no password", path.display()))),
         password => Ok(password.to_owned()),
     }

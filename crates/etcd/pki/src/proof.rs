@@ -13,7 +13,7 @@ use crate::bundle;
 use crate::ca::{P256_POINT_BYTES, PrivateKey};
 use crate::ca_state::CaState;
 use crate::keyring::MachineCredential;
-use crate::token::{decode_hex, encode_hex, hash, serial_prefix};
+use crate::token::{hash, serial_prefix};
 
 /// A machine's certificate, and a signature made with its private key. The certificate may have
 /// expired.
@@ -34,7 +34,7 @@ impl KeyProof {
             .ok()?;
         Some(Self {
             certificate: bundle::encode([&certificate]),
-            signature: encode_hex(&signature),
+            signature: base16ct::lower::encode_string(&signature),
         })
     }
 
@@ -45,10 +45,10 @@ impl KeyProof {
         let Some(certificate) = bundle::parse(&self.certificate).pop() else { return false };
         let mut cas =
             state.trusted().flatten().flat_map(|chain| bundle::parse(&bundle::first(chain)));
-        let key = decode_hex(&certificate.public_key()).unwrap_or_default();
+        let key = base16ct::mixed::decode_vec(certificate.public_key()).unwrap_or_default();
         // The elliptic curve point is at the end of the encoded public key.
         let point = &key[key.len().saturating_sub(P256_POINT_BYTES)..];
-        let signature = decode_hex(&self.signature).unwrap_or_default();
+        let signature = base16ct::mixed::decode_vec(&self.signature).unwrap_or_default();
         certificate.serial().starts_with(&serial_prefix(&hash(&machine.secret)))
             && cas.any(|ca| certificate.is_signed_by(&ca))
             && UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, point)

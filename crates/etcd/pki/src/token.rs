@@ -40,8 +40,9 @@ impl FromStr for JoinToken {
             let text = text.trim_start_matches('\u{feff}').trim().trim_matches(['"', '\'']);
             let (secret, rest) = text.split_once('.')?;
             let (ca_fingerprint, addresses) = rest.split_once('@')?;
-            let is_hex_of_length =
-                |text: &str, bytes: usize| decode_hex(text).is_some_and(|it| it.len() == bytes);
+            let is_hex_of_length = |text: &str, bytes: usize| {
+                base16ct::mixed::decode_vec(text).is_ok_and(|it| it.len() == bytes)
+            };
             let peers =
                 addresses.split(',').map(|address| format!("https://{address}").parse().ok());
             let peers = peers.collect::<Option<_>>()?;
@@ -63,12 +64,12 @@ impl FromStr for JoinToken {
 pub fn new_secret() -> String {
     let mut bytes = [0; SECRET_BYTES];
     rand::fill(&mut bytes).expect("the system's random number generator must work");
-    encode_hex(&bytes)
+    base16ct::lower::encode_string(&bytes)
 }
 
 /// Returns the SHA-256 of a secret or a key, in hex.
 pub fn hash(bytes: impl AsRef<[u8]>) -> String {
-    encode_hex(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref())
+    base16ct::lower::encode_string(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref())
 }
 
 /// Builds a serial number from random hex digits. The number starts with `4`, so that it is
@@ -83,17 +84,6 @@ pub fn serial_of(digits: &str) -> String {
 #[must_use]
 pub fn serial_prefix(hash: &str) -> String {
     format!("4{hash:.23}")
-}
-
-pub(crate) fn encode_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-pub(crate) fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    (0..text.len())
-        .step_by(2)
-        .map(|index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok())
-        .collect()
 }
 
 #[cfg(test)]

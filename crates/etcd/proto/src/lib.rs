@@ -29,7 +29,6 @@
 
 extern crate alloc;
 
-mod compat;
 pub mod describe;
 mod diversion;
 mod gateway;
@@ -48,7 +47,6 @@ pub mod spliced;
 mod traffic;
 mod version;
 
-pub use compat::MigrationAction;
 pub use diversion::{
     DIVERTED, FAILOVER_HEADER, GO_CLIENT_HEADER, RESUME_POINT, RESUME_POINTS_HEADER,
 };

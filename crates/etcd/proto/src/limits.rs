@@ -12,7 +12,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 
-pub use crate::compat::{LimitAction, UNSUPPORTED};
 use crate::limitspb::ChangeRequest;
 pub use crate::limitspb::change_request::LimitChange;
 pub use crate::limitspb::{LimitList, PrefixQuota, UserLimit};
@@ -116,29 +115,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_round_trips_through_a_downgrade_request() {
+    fn a_change_round_trips_through_its_encoding() {
         for change in [
             LimitChange::SetQuota(PrefixQuota::new(&b"\xff/"[..], Some(0), None)),
             LimitChange::DeleteQuota(Bytes::new()),
             LimitChange::SetUserLimit(UserLimit::new("ann", None, Some(3))),
             LimitChange::DeleteUserLimit("ann".into()),
         ] {
-            let request = change.request();
-            assert_eq!(LimitAction::of(request.action), Some(LimitAction::Change));
-            assert_eq!(LimitChange::from_argument(&request.version), Some(change));
+            assert_eq!(LimitChange::from_bytes(&change.to_bytes()), Some(change));
         }
-        for malformed in ["", "0", "3.6", "zz", "0a05"] {
-            assert_eq!(LimitChange::from_argument(malformed), None, "{malformed}");
+        for malformed in [&b""[..], b"\x0a\x05"] {
+            assert_eq!(LimitChange::from_bytes(malformed), None, "{malformed:?}");
         }
     }
 
     #[test]
-    fn usage_is_in_responses_but_not_in_snapshot_records() {
+    fn usage_is_not_in_snapshot_records() {
         let list = |bytes| LimitList {
             quotas: vec![PrefixQuota { bytes, ..PrefixQuota::new("a/", Some(9), None) }],
             users: vec![UserLimit::new("ann", Some(5), None)],
         };
-        assert_eq!(LimitList::from_answer(&list(7).to_answer()), Some(list(7)));
         assert_eq!(LimitList::from_record(&list(7).to_record()), Some(list(0)));
     }
 }

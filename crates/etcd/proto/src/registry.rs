@@ -97,7 +97,6 @@ impl CaRotateRequest {
     /// Returns whether the rotation responds to a compromised key. That is the case if the request
     /// lists a lost machine, or changes the recipients (public keys) to which backups are
     /// encrypted.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_compromised_keys(&self) -> bool {
         let lists = [&self.lost_machines, &self.leaked_recipients, &self.new_recipients];

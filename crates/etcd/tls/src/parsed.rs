@@ -42,13 +42,13 @@ impl ParsedCertificate {
     /// Returns the serial number in lower-case hexadecimal, without leading zero bytes.
     #[must_use]
     pub fn serial(&self) -> String {
-        hex(self.0.serial())
+        base16ct::lower::encode_string(self.0.serial())
     }
 
     /// Returns the `SubjectPublicKeyInfo` in lower-case hexadecimal.
     #[must_use]
     pub fn public_key(&self) -> String {
-        hex(self.0.spki_der())
+        base16ct::lower::encode_string(self.0.spki_der())
     }
 
     /// Returns the subject and the SANs.
@@ -85,10 +85,6 @@ impl ParsedCertificate {
             trust_store.verify(&self.0, &intermediates, role, UnixTime::now(), algorithms());
         verified.map_err(|error| error.to_string())
     }
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {

@@ -11,7 +11,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
 use crate::close_approval::CloseApproval;
-use crate::parsed::{ParsedCertificate, hex};
+use crate::parsed::ParsedCertificate;
 use crate::revocations::Revocations;
 use crate::x509::{
     self, Certificate, CertificateRole, CertificateSyntaxError, InvalidCertificateKind, TlsVersion,
@@ -200,10 +200,13 @@ impl CertificateRules {
         let mut serials = [&certificate].into_iter().chain(&intermediates).map(Certificate::serial);
         match serials.find(|candidate| {
             self.crl_serials.contains(*candidate)
-                || self.revocations.is_serial_revoked(&hex(candidate))
+                || self.revocations.is_serial_revoked(&base16ct::lower::encode_string(candidate))
         }) {
             Some(serial) => {
-                let why = format!("transport: certificate serial {} revoked", hex(serial));
+                let why = format!(
+                    "transport: certificate serial {} revoked",
+                    base16ct::lower::encode_string(serial)
+                );
                 Err(reject(CertRejectionKind::Revoked, why))
             }
             None => Ok(()),

@@ -60,7 +60,3 @@ pub use memory::Memory;
 pub use request::{JournalResponse, Request, RequestTicket};
 #[cfg(feature = "memory")]
 pub use shared::Shared;
-
-// An alias for the name in earlier releases, which applications may still use.
-#[doc(hidden)]
-pub use self::JournalResponse as Answer;

@@ -11,8 +11,6 @@ use std::path::Path;
 #[cfg(feature = "sim-disk")]
 pub use simulated::{DiskCallKind, HiddenFailures, SimulatedDisk};
 pub use system::{FsyncMode, OsFiles};
-#[doc(hidden)]
-pub use system::{Syncs, System};
 
 /// The file system operations that the WAL needs.
 pub trait Files: Send + Sync {

@@ -20,8 +20,7 @@
 //!
 //! The classification is used for client failover. An unhealthy member *diverts* the requests that
 //! it cannot serve: it rejects them so that the client retries on another member. A row without
-//! `class` is never diverted in this way. A row can also have `after <check>`, where `<check>` is a
-//! method of [`RpcTable`] that validates the request before all other checks.
+//! `class` is never diverted in this way.
 //!
 //! Some methods return a *spliced* response, into which key-value records are copied in their
 //! stored protobuf encoding, without being decoded. Each of these methods has a second trait method
@@ -43,13 +42,15 @@ use tonic::Status;
 use crate::admission::diversion::classify::{self, ClassifiedRequest};
 use crate::error;
 use crate::service::cluster::ClusterService;
-use crate::service::compat::{self, DowngradeDispatcher};
+use crate::service::downgrade::DowngradeService;
 use crate::service::health::HealthService;
 use crate::service::history::HistoryService;
 use crate::service::inspect::InspectService;
 use crate::service::kv::KvService;
 use crate::service::lease::LeaseService;
+use crate::service::limits::LimitsService;
 use crate::service::maintenance::MaintenanceService;
+use crate::service::migrate::MigrateService;
 use crate::service::repair::RepairService;
 use crate::service::secrets::SecretFilter;
 use crate::service::snapshot::SnapshotService;
@@ -84,8 +85,8 @@ pub enum RequiredPermission {
 pub(crate) struct RpcTable {
     pub(crate) origin: CallOrigin,
     pub(crate) shared: ApiContext,
-    pub(crate) downgrade_actions: DowngradeDispatcher,
     pub(crate) cluster: ClusterService,
+    pub(crate) downgrades: DowngradeService,
     pub(crate) health: HealthService,
     pub(crate) history: HistoryService,
     pub(crate) inspect: InspectService,
@@ -94,7 +95,9 @@ pub(crate) struct RpcTable {
     /// The optional services that other crates implement: locks, elections, and the autopilot
     /// (automatic cluster management).
     pub(crate) extensions: Services,
+    pub(crate) limits: LimitsService,
     pub(crate) maintenance: MaintenanceService,
+    pub(crate) migrate: MigrateService,
     pub(crate) repair: RepairService,
     pub(crate) secrets: SecretFilter,
     pub(crate) snapshots: SnapshotService,
@@ -196,21 +199,10 @@ impl RpcTable {
         }
     }
 
-    /// On a learner, rejects every `Downgrade` action except the read-only ones that etcdd adds. As
-    /// in etcd, this happens before the caller's permission is checked.
-    fn reject_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
-        if compat::is_allowed_on_learner(request) {
-            Ok(())
-        } else {
-            self.shared.require(Requirements::VOTER)
-        }
-    }
-
     /// Returns whether a call counts against its user's rate limit.
     ///
     /// The exemptions let a throttled user keep its leases alive, and release the locks and leases
-    /// that other clients are waiting for. `Downgrade` is exempt because older etcdd clients use it
-    /// to change the limits.
+    /// that other clients are waiting for.
     fn is_rate_limited(&self, method: Method) -> bool {
         let is_exempt = matches!(
             method,
@@ -222,43 +214,9 @@ impl RpcTable {
                 | Method::LeaseLeaseKeepAlive
                 | Method::LeaseLeaseRevoke
                 | Method::LockUnlock
-                | Method::MaintenanceDowngrade
         );
         !is_exempt && self.origin == CallOrigin::Client && self.shared.has_user_limits()
     }
-}
-
-/// Defines the `required_permission` function from a list of methods and their permissions. The
-/// macro is exported only for these doc tests:
-///
-/// ```
-/// # use api::RequiredPermission;
-/// enum Method { Put, Compact }
-/// api::permissions! { Put Keys; Compact Root; }
-/// assert_eq!(required_permission(Method::Put), RequiredPermission::Keys);
-/// assert_eq!(required_permission(Method::Compact), RequiredPermission::Root);
-/// ```
-///
-/// A method that declares no permission does not compile:
-///
-/// ```compile_fail,E0004
-/// # use api::RequiredPermission;
-/// enum Method { Put, Compact }
-/// api::permissions! { Put Keys; }
-/// assert_eq!(required_permission(Method::Put), RequiredPermission::Keys);
-/// ```
-#[doc(hidden)]
-#[macro_export]
-macro_rules! permissions {
-    ($($method:ident $permission:ident;)*) => {
-        /// Returns the permission that a caller of `method` needs.
-        #[must_use]
-        pub fn required_permission(method: Method) -> RequiredPermission {
-            match method {
-                $(Method::$method => RequiredPermission::$permission,)*
-            }
-        }
-    };
 }
 
 /// Generates the service trait implementations and the per-method lookup functions from the RPC
@@ -268,7 +226,7 @@ macro_rules! calls {
         $service:ident {
             $(
                 $method:ident $served_by:ident $permission:ident $($handler:ident).+
-                    $(class $classifier:ident)? $(after $check:ident)?:
+                    $(class $classifier:ident)?:
                     $function:ident($request:ty) -> $response:ty;
             )*
         }
@@ -277,7 +235,13 @@ macro_rules! calls {
         })?
         ;
     )*) => {
-        permissions! { $($($method $permission;)*)* }
+        /// Returns the permission that a caller of `method` needs.
+        #[must_use]
+        pub fn required_permission(method: Method) -> RequiredPermission {
+            match method {
+                $($(Method::$method => RequiredPermission::$permission,)*)*
+            }
+        }
 
         /// Returns whether learners serve the method by default. A learner that is started with
         /// `--learner-serves` serves all methods.
@@ -294,7 +258,6 @@ macro_rules! calls {
                     async fn $function(&self, caller: &Caller, request: $request)
                         -> Result<$response, Status>
                     {
-                        $(self.$check(&request)?;)?
                         let classified = None $(.or_else(|| {
                             let may_divert = self.shared.diversion.applies_to(caller);
                             may_divert.then(|| classify::$classifier(&request))?
@@ -410,7 +373,7 @@ calls! {
             snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
         MaintenanceMoveLeader voter Root maintenance.move_leader:
             move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        MaintenanceDowngrade any Root downgrade_actions.downgrade after reject_change_on_learner:
+        MaintenanceDowngrade voter Root downgrades.downgrade:
             downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     };
 
@@ -561,19 +524,19 @@ etcdd_calls! {
             cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
     Limits {
-        LimitsList voter Root downgrade_actions.limits:
+        LimitsList voter Root limits:
             limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
-        LimitsChange voter Root downgrade_actions.limits:
+        LimitsChange voter Root limits:
             limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;
     }
     Migrate {
-        MigrateStatus any Root downgrade_actions.migrate:
+        MigrateStatus any Root migrate:
             migrate_status(migratepb::StatusRequest) -> migratepb::StatusResponse;
-        MigrateHash any Root downgrade_actions.migrate:
+        MigrateHash any Root migrate:
             migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
-        MigrateFinish voter Root downgrade_actions.migrate:
+        MigrateFinish voter Root migrate:
             migrate_finish(migratepb::FinishRequest) -> migratepb::FinishResponse;
-        MigrateReopen voter Root downgrade_actions.migrate:
+        MigrateReopen voter Root migrate:
             migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
     }
     Upgrade {

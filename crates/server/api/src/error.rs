@@ -130,7 +130,6 @@ unnamed_errors! {
     watch_needs_login =>
         Unavailable "etcdserver: authentication was enabled: resume the watch with a login",
     wrong_etcd_version => InvalidArgument "etcdd: the version of etcd must look like 3.6",
-    wrong_hash_argument => InvalidArgument "etcdd: expected the id of a member and a revision",
     wrong_limit_argument => InvalidArgument "etcdd: expected an encoded change of limits",
 }
 
@@ -201,6 +200,15 @@ pub(crate) fn from_refusal(refusal: Refusal) -> Status {
         Refusal::LeaseExists => lease_exists(),
         Refusal::LeaseNotFound => lease_not_found(),
         Refusal::LeaseTtlTooLarge => lease_ttl_too_large(),
+        Refusal::LimitNotFound => Status::not_found(format!("etcdd: {refusal}")),
+        Refusal::LimitOutOfBounds => Status::failed_precondition(format!(
+            "etcdd: a cluster can have up to {} quotas, and as many limits of users",
+            proto::limits::LIMITS_MAX
+        )),
+        Refusal::RegistryChanged => Status::aborted(format!("etcdd: {refusal}")),
+        Refusal::RegistryFull => Status::failed_precondition(
+            "the registry is full; wait until certificates expire, or revoke tokens",
+        ),
         Refusal::MemberExists => member_exists(),
         Refusal::MemberNotFound => member_not_found(),
         Refusal::MemberNotLearner => member_not_learner(),

@@ -29,7 +29,6 @@ use crate::http::metrics_endpoint::{BuildInfo, HttpState, TenantMetrics, metrics
 use crate::http::raft_status::raft_status;
 use crate::http::routes;
 use crate::service::cluster::ClusterService;
-use crate::service::compat::DowngradeDispatcher;
 use crate::service::downgrade::DowngradeService;
 use crate::service::health::HealthService;
 use crate::service::history::HistoryService;
@@ -257,14 +256,12 @@ impl Api {
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
         }
         let shared = || shared.clone();
-        Services::with_history_of(Arc::new(RpcTable {
+        Services::of(Arc::new(RpcTable {
             origin,
             shared: shared(),
-            downgrade_actions: DowngradeDispatcher {
-                downgrades: DowngradeService { shared: shared() },
-                limits: LimitsService { shared: shared() },
-                migrate: MigrateService { shared: shared() },
-            },
+            downgrades: DowngradeService { shared: shared() },
+            limits: LimitsService { shared: shared() },
+            migrate: MigrateService { shared: shared() },
             cluster: ClusterService { shared: shared() },
             health: HealthService { shared: shared() },
             history: HistoryService { shared: shared(), times: Arc::clone(&self.times) },

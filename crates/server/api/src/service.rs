@@ -4,7 +4,6 @@
 //! [`ApiContext`](crate::shared::ApiContext), and builds etcd's response.
 
 pub(crate) mod cluster;
-pub(crate) mod compat;
 pub(crate) mod downgrade;
 pub(crate) mod health;
 pub(crate) mod history;

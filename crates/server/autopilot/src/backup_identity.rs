@@ -17,6 +17,6 @@ pub(crate) async fn commit_identity(
     }
     let random = u64::from_str_radix(&pki::hash(pki::new_secret())[..16], 16);
     let identity = next_identity(previous, random.expect("a hash is hexadecimal"));
-    let committed = pilot.handle.execute(state::record_backup(identity)).await;
+    let committed = pilot.handle.execute(state::OwnCommand::RecordBackup(identity).into()).await;
     committed.map(|_| Some(identity)).map_err(|error| Status::unavailable(error.to_string()))
 }

@@ -41,11 +41,7 @@ pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<C
             consequences.push(message!(ConfigConsequence { text: text }));
             continue;
         };
-        // Older releases do not report their settings after the change, so assume that the shared
-        // settings override their current ones.
-        let assumed_settings =
-            || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
-        let mut after: Variables = report.proposed.clone().unwrap_or_else(assumed_settings);
+        let Some(mut after) = report.proposed.clone() else { continue };
         let mut before = report.settings.clone();
         // A member without a backup target reports no encryption recipients, so take them from the
         // shared settings or from its flags.

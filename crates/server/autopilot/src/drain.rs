@@ -112,5 +112,9 @@ async fn mark_drained(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRi
 }
 
 fn check_member(members: &Members, id: NodeId) -> Result<(), Status> {
-    members.current.get(&id).map(drop).ok_or_else(|| api::status_of(Refusal::MemberNotFound.into()))
+    members
+        .current
+        .get(&id)
+        .map(drop)
+        .ok_or_else(|| api::from_host_error(Refusal::MemberNotFound.into()))
 }

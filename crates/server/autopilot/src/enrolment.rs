@@ -79,13 +79,12 @@ pub struct EnrolledCluster {
     pub peers: Vec<String>,
     /// The flags that machines inherit.
     pub flags: Variables,
-    /// The target number of voters. Release 0.1.3 does not send it, which reads as 0.
-    #[serde(default)]
+    /// The target number of voters.
     pub voters: u32,
     /// The backup directory that the cluster is known to use, and its mount point.
     used_target: Option<String>,
     /// The settings that the machine needs before its member runs.
-    cache: Option<ClusterCache>,
+    cache: ClusterCache,
 }
 
 /// The two steps by which a machine changes its address.
@@ -104,11 +103,8 @@ struct MachineIdentity {
     /// The ID of the cluster whose data the machine has, if any.
     cluster: Option<String>,
     /// The cluster history (since a bootstrap, restore or forced start) that the data belongs to.
-    #[serde(default)]
     timeline: Timeline,
-    /// Proofs that the machine has certificates from after the last CA rotation. Releases up to
-    /// 0.1.4 send none.
-    #[serde(default)]
+    /// Proofs that the machine has certificates from after the last CA rotation.
     proofs: Vec<KeyProof>,
 }
 
@@ -214,7 +210,7 @@ pub async fn request_certificates(
     if cluster_info.used_target.is_some() {
         directory.set(MachineDir::USED_TARGET, cluster_info.used_target.as_deref())?;
     }
-    cluster_info.cache.iter().try_for_each(|cache| directory.set_cache(cache))?;
+    directory.set_cache(&cluster_info.cache)?;
     directory.set_peers(&cluster_info.peers)?;
     directory.install(&keys, &issued)?;
     Ok(cluster_info)
@@ -361,9 +357,6 @@ async fn send_to_any<T: DeserializeOwned>(
                 Code::Unauthenticated | Code::AlreadyExists | Code::InvalidArgument => {
                     return Err(EnrolmentError::Refused(status.message().to_owned()));
                 }
-                Code::Unimplemented => {
-                    format!("{}; does it run an older release?", status.message())
-                }
                 _ => status.message().to_owned(),
             },
             Err(error) => {
@@ -482,7 +475,7 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
         flags: registry.flags.clone(),
         voters: registry.voters,
         used_target: pki::read(&pilot.machine_dir()?.file(MachineDir::USED_TARGET)).ok(),
-        cache: Some(cluster_cache(pilot)),
+        cache: cluster_cache(pilot),
     };
     Ok(CertificateResponse { issued, facts: cluster })
 }

@@ -96,7 +96,7 @@ impl ReportedLeaks {
         if !self.recipients.is_empty() {
             notes.push(
                 "Backups do not encrypt the CAs to a leaked key. Switch your own backup jobs to a \
-                 new key and to an etcdctl newer than 0.1.4, or they save without the CAs."
+                 new key, or they save without the CAs."
                     .to_owned(),
             );
         }

@@ -41,7 +41,6 @@ pub struct PublicClusterInfo {
     /// The peer CA's certificate.
     pub authority: String,
     /// The fingerprints of all current and former peer CAs of the cluster.
-    #[serde(default)]
     pub fingerprints: Vec<String>,
     /// Those of the fingerprints whose CAs a rotation has retired.
     #[serde(default)]
@@ -50,7 +49,6 @@ pub struct PublicClusterInfo {
     pub has_quorum: bool,
     pub(crate) lineage: Lineage,
     /// The serial numbers of the revoked machine certificates.
-    #[serde(default)]
     pub(crate) revoked_serials: Vec<String>,
 }
 
@@ -84,7 +82,7 @@ pub async fn find_restored(
     peers.retain(|url| record.timeline.is_unknown() || record.voters.contains(&url.to_string()));
     let others = other_clusters(&directory, &own, &peers).await;
     let (url, other) = others.into_iter().find(is_restored_from_own)?;
-    // Release 0.1.3 has no timelines, but it gives each restored cluster a random ID.
+    // Below command level 11 there are no timelines, but each restored cluster has a random ID.
     Some((url, other.timeline.or(other.cluster.parse().ok())?))
 }
 

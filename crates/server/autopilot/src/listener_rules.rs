@@ -52,12 +52,7 @@ pub fn apply_revocations(pilot: &Pilot) {
         pki::USER_SERIAL_SUFFIX.clone_into(&mut rules.backdated_suffix);
         rules.spared_keys = ca_state.spared_keys;
     }
-    // Apply the rules to outbound connections only once all members are upgraded. A member on
-    // release 0.1.4 does not replace its revoked certificate, and the quorum may depend on that
-    // member.
-    if pilot.supports_rotation_lockout() {
-        pilot.listeners.outbound.set_rules(rules.clone());
-    }
+    pilot.listeners.outbound.set_rules(rules.clone());
     let is_locked_out = pilot.runtime.is_locked_out.load(Ordering::Acquire);
     if is_locked_out {
         // Every serial number has the empty prefix.

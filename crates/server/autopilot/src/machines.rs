@@ -164,7 +164,7 @@ pub(crate) async fn remove_replaced(
 pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Status> {
     let id = NodeId(machine.member);
     if pilot.registry_and_members().1.current.contains_key(&id) {
-        pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::status_of)?;
+        pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::from_host_error)?;
     }
     update(pilot, &machine.hash, |machine| machine.is_revoked = true).await
 }
@@ -208,7 +208,7 @@ pub(crate) async fn set_address(
             .handle
             .change(MemberChange::Update { id, peer_urls })
             .await
-            .map_err(api::status_of)?;
+            .map_err(api::from_host_error)?;
     }
     update(pilot, &machine.hash, |machine| machine.peer_url.clone_from(url)).await?;
     info!("name" = machine.name, "peer-url" = url, "changed the address of a machine");

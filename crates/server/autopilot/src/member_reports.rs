@@ -43,8 +43,7 @@ pub(crate) struct MemberReport {
     pub(crate) flags: Variables,
     /// The reason why the member cannot use the proposed settings, if any.
     pub(crate) objection: Option<String>,
-    /// The effective settings if the proposal were applied. Releases up to 0.1.4 do not report
-    /// them.
+    /// The effective settings if the proposal were applied. `None` if the member objects.
     pub(crate) proposed: Option<Variables>,
     /// Whether the report may be stale, because the member cannot reach a quorum.
     pub(crate) is_behind: bool,
@@ -65,17 +64,16 @@ pub(crate) struct MemberReport {
     pub(crate) own_keys: BTreeSet<String>,
     /// The public keys of the connected peers.
     pub(crate) peer_keys: BTreeSet<String>,
-    /// The member's Unix time. Releases up to 0.1.4 do not report it.
-    now_seconds: Option<i64>,
+    /// The member's Unix time.
+    now_seconds: i64,
 }
 
 impl MemberReport {
     /// Returns whether the member's clock differs so much from the local one that either member
     /// could reject the other's new certificates.
     pub(crate) fn has_clock_skew(&self) -> bool {
-        let difference =
-            |time: i64| Duration::from_secs(time.abs_diff(unix_time_after(Duration::ZERO)));
-        self.now_seconds.is_some_and(|time| difference(time) > pki::BACKDATE_BY / 2)
+        let difference_s = self.now_seconds.abs_diff(unix_time_after(Duration::ZERO));
+        Duration::from_secs(difference_s) > pki::BACKDATE_BY / 2
     }
 }
 
@@ -117,7 +115,7 @@ pub(crate) async fn clock_ahead_s(pilot: &Pilot) -> i64 {
     let sent_s = unix_time_after(Duration::ZERO);
     let reports = collect_within(pilot, None, CLOCK_CHECK_TIMEOUT).await;
     let received_s = unix_time_after(Duration::ZERO);
-    let times = reports.into_iter().filter_map(|(_, report)| report.ok()?.now_seconds);
+    let times = reports.into_iter().filter_map(|(_, report)| Some(report.ok()?.now_seconds));
     // A time between sending the request and receiving the response counts as no offset.
     let mut offsets =
         Vec::from_iter(times.map(|time| time.min(received_s).max(sent_s).saturating_sub(time)));
@@ -153,7 +151,7 @@ async fn collect_within(
         let report =
             report.map_err(|reason| format!("does not respond: {reason}")).and_then(|response| {
                 response.map_err(|status| match status.code() {
-                    Code::Unimplemented => "is starting, or runs an older release".to_owned(),
+                    Code::Unimplemented => "is starting".to_owned(),
                     _ => status.message().to_owned(),
                 })
             });
@@ -198,8 +196,7 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
     listener_rules::apply_revocations(pilot);
     let effective =
         pilot.effective_config().map_err(|reason| Status::internal(reason.to_string()))?;
-    let (settings, now_seconds) =
-        (effective.live_settings(), Some(unix_time_after(Duration::ZERO)));
+    let (settings, now_seconds) = (effective.live_settings(), unix_time_after(Duration::ZERO));
     let mut report = MemberReport { settings, now_seconds, is_behind, ..MemberReport::default() };
     if let Some(proposed) = &report_request.proposed {
         report.objection = check_settings(pilot, &effective, proposed)
@@ -320,14 +317,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_known_clock_difference_counts_as_skew() {
-        let differs = |seconds: Option<i64>| {
-            let now_seconds = seconds.map(|offset| unix_time_after(Duration::ZERO) + offset);
+    fn only_a_large_clock_difference_counts_as_skew() {
+        let differs = |offset_s: i64| {
+            let now_seconds = unix_time_after(Duration::ZERO) + offset_s;
             MemberReport { now_seconds, ..MemberReport::default() }.has_clock_skew()
         };
-        assert_eq!(
-            [None, Some(60), Some(7_200), Some(-7_200)].map(differs),
-            [false, false, true, true]
-        );
+        assert_eq!([60, 7_200, -7_200].map(differs), [false, true, true]);
     }
 }

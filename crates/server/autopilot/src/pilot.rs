@@ -28,7 +28,7 @@ use prost::Message;
 use proto::autopilotpb::{BackupProblem, Certificate, Machine, Registry};
 use recovery::retention::{VersionTimer, tick_credential};
 use serde::{Deserialize, Serialize};
-use state::{Level, Members, Refusal};
+use state::{Level, Members};
 use tls::Revocations;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -312,10 +312,7 @@ impl Pilot {
             host::Error::NotCapable => Status::failed_precondition(
                 "not all members are known to support this; see `etcdctl upgrade status`",
             ),
-            host::Error::Refused(Refusal::NoSpace) => Status::failed_precondition(
-                "the registry is full; wait until certificates expire, or revoke tokens",
-            ),
-            error => api::status_of(error),
+            error => api::from_host_error(error),
         })?
     }
 
@@ -366,12 +363,12 @@ impl Pilot {
 
     /// Waits until this member has applied all committed changes.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
-        self.handle.linearize().await.map_err(api::status_of)
+        self.handle.linearize().await.map_err(api::from_host_error)
     }
 
     pub(crate) async fn require_shared_settings(&self) -> Result<(), Status> {
         self.catch_up().await?;
-        let reason = "this needs etcdd 0.1.4 on all members, and `etcdctl upgrade finish`";
+        let reason = "this needs `etcdctl upgrade finish`";
         self.supports_shared_settings()
             .then_some(())
             .ok_or_else(|| Status::failed_precondition(reason))

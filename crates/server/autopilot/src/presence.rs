@@ -292,7 +292,7 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
     });
     checked.await?;
     let learner = Member { id: id.0, peer_urls, name: String::new(), ..own_member(&pilot.config) };
-    pilot.handle.add_spare_learner(learner).await.map_err(api::status_of)?;
+    pilot.handle.add_spare_learner(learner).await.map_err(api::from_host_error)?;
     let reason = format!("the machine {name:?} asked to join");
     info!("added-peer-id" = %id, "reason" = reason, "added a learner automatically");
     pilot.handle.record_incident(&Incident::Added(id), &reason);

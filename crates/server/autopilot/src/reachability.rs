@@ -44,9 +44,6 @@ pub struct PortProbeResults {
 /// The reason why a peer did not probe the ports.
 #[derive(Debug, thiserror::Error)]
 pub enum ReachabilityError {
-    /// The peer does not serve this endpoint.
-    #[error("the peer is starting, or runs an older release")]
-    Unsupported,
     /// The peer knows that the machine was removed.
     #[error("this machine was removed from its cluster")]
     Revoked,
@@ -86,7 +83,6 @@ pub async fn request_probes(
             enrolment_client(connector, url).send(PATH, Some(to_json(new_credential))).await;
         let response = response.unwrap_or_else(|error| Err(Status::unavailable(error.message)));
         response.map_err(|status| match status.code() {
-            Code::Unimplemented => ReachabilityError::Unsupported,
             Code::PermissionDenied => ReachabilityError::Revoked,
             _ => ReachabilityError::Failed(status.message().to_owned()),
         })

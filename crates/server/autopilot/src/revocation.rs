@@ -70,7 +70,7 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     // The reason why some of the certificates may stay valid.
     let mut shortfall = None;
     if !selector.is_serial {
-        if !pilot.handle.revoke_unlisted(name).await.map_err(api::status_of)? {
+        if !pilot.handle.revoke_unlisted(name).await.map_err(api::from_host_error)? {
             shortfall = Some(NAMES_FULL);
         } else if !can_revoke_unlisted && pilot.machine_dir().is_ok() {
             shortfall = Some(UNLISTED_NEEDS_UPGRADE);

@@ -122,7 +122,6 @@ impl Memory {
 
     /// Like [`with_ceiling`](Self::with_ceiling), but the caches do not grow beyond their default
     /// sizes. Use this if other processes may need the memory too.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_usual_caches(limit: u64, ceiling: u64) -> Self {
         Self::with_shares(limit, ceiling, Shares::of(limit, DEFAULT_CACHES_LIMIT))

@@ -102,10 +102,8 @@ pub struct ClusterConfig {
     /// `--upkeep-slowdown`: the factor by which background work may slow down requests.
     pub upkeep_slowdown: u32,
     /// Whether `--snapshot-catchup-entries` is set explicitly, even to its default.
-    #[doc(hidden)]
     pub sets_catchup_entries: bool,
     /// `--snapshot-rate-limit`, in bytes per second.
-    #[doc(hidden)]
     pub snapshot_rate_limit: Option<NonZeroU64>,
     /// `--discovery-insecure-transport`, which is retained for the startup log line.
     pub(crate) discovery_insecure_transport: bool,
@@ -127,7 +125,6 @@ impl ClusterConfig {
     /// Returns whether `--force-new-cluster` takes effect only once, and is ignored on later
     /// starts. This applies with `--autopilot` and `--force-new-cluster-on`, where members often
     /// share their flags.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_force_one_shot(&self) -> bool {
         self.autopilot.is_on || self.has_force_target
@@ -195,13 +192,11 @@ impl ClusterConfig {
     }
 
     /// Creates the member's memory budget.
-    #[doc(hidden)]
     pub fn memory_budget(&self) -> Memory {
         self.memory_limit.map_or_else(default_memory, Memory::new)
     }
 
     /// Returns the intervals of the leader's periodic checks.
-    #[doc(hidden)]
     pub fn checks(&self) -> Checks {
         Checks {
             keyspace: self.corrupt_check_interval,

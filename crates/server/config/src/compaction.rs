@@ -61,7 +61,6 @@ impl AutoCompaction {
 
     /// Returns the retention policy for the state machine, or `None` if automatic compaction is
     /// disabled.
-    #[doc(hidden)]
     pub fn retention(self) -> Option<Retention> {
         match self {
             Self::Periodic(Duration::ZERO) | Self::Revision(0) => None,

@@ -219,7 +219,6 @@ impl Config {
     /// # Errors
     ///
     /// Returns an error for the first invalid setting, in the order in which etcd checks them.
-    #[doc(hidden)]
     pub fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         let duration = |flag| settings.value(flag).positive_duration();
         let protocol = security::protocol(settings)?;
@@ -294,7 +293,6 @@ impl Config {
 
     /// Replaces the peer URLs by the default ones with this scheme, for a transport that does not
     /// support `http`.
-    #[doc(hidden)]
     pub fn with_default_peer_urls(mut self, scheme: Scheme) -> Result<Self, BadConfig> {
         let urls = Urls::parse(&[format!("{scheme}://localhost:2380")]).expect("the URL is valid");
         for member in self.initial_cluster.values_mut() {
@@ -377,7 +375,6 @@ impl Config {
 
     /// Checks the settings for a peer transport that always uses TLS. A member without a configured
     /// certificate generates a self-signed one, which peers cannot verify against a CA.
-    #[doc(hidden)]
     pub fn check_encrypted_peers(&self) -> Result<(), BadConfig> {
         let peer = &self.peer_tls;
         if peer.own.is_some() {
@@ -397,7 +394,6 @@ impl Config {
     }
 
     /// Returns the location of the member's data.
-    #[doc(hidden)]
     pub fn data_location(&self) -> datadir::DataLocation<'_> {
         datadir::DataLocation {
             root: &self.data_dir,
@@ -407,7 +403,6 @@ impl Config {
     }
 
     /// Returns the peer URLs of all members, including this one.
-    #[doc(hidden)]
     pub fn peer_urls(&self) -> impl Iterator<Item = &Url> {
         let initial_cluster_urls = self.initial_cluster.values().flat_map(Urls::iter);
         self.listen_peer_urls
@@ -417,7 +412,6 @@ impl Config {
     }
 
     /// Returns whether the peer URLs are etcd's defaults, and no flag sets them.
-    #[doc(hidden)]
     pub fn has_default_peer_urls(&self) -> bool {
         self.are_peer_urls_default && self.peer_urls().all(|url| url.as_str() == PEER_URL_DEFAULT)
     }

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use lifecycle::Ending;
+use lifecycle::StopReason;
 use listen::BindError;
 use state::Halt;
 
@@ -36,7 +36,7 @@ pub enum Error {
     DataDir(String),
     /// The member has stopped. Contains the reason.
     #[error("{}", describe(.0))]
-    Ended(Ending),
+    Ended(StopReason),
     /// The storage engine has failed.
     #[error("{0}")]
     Engine(backend::Fault),
@@ -72,13 +72,13 @@ pub enum Error {
     Usage(String),
 }
 
-fn describe(reason: &Ending) -> String {
-    if reason.is_outdated() {
-        format!("{reason}; {OUTDATED_LOG_REMEDY}")
-    } else if reason.is_journal_loss() {
-        format!("{reason}; {JOURNAL_LOSS_REMEDY}")
-    } else {
-        reason.to_string()
+fn describe(reason: &StopReason) -> String {
+    match reason {
+        StopReason::Emptied { .. } | StopReason::LostAcknowledgedEntries { .. } => {
+            format!("{reason}; {OUTDATED_LOG_REMEDY}")
+        }
+        StopReason::JournalLoss(_) => format!("{reason}; {JOURNAL_LOSS_REMEDY}"),
+        _ => reason.to_string(),
     }
 }
 

@@ -437,21 +437,12 @@ fn json_type_name(value: &Yaml) -> &'static str {
 /// Decodes a file as UTF-8, or as UTF-16 if it has such a byte-order mark, as files saved on
 /// Windows may.
 fn decode(bytes: &[u8]) -> Result<String, YamlError> {
-    let decode_utf16 = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
-        let (units, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = units.iter().map(|bytes| unit(*bytes)).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => {
-            decode_utf16(u16::from_le_bytes, rest).ok_or(YamlError::InvalidUtf16)?
+    let text = match encoding_rs::UTF_8.decode(bytes) {
+        (text, _, false) => text.into_owned(),
+        (_, encoding, true) if encoding == encoding_rs::UTF_8 => {
+            return Err(YamlError::InvalidUtf8);
         }
-        [0xfe, 0xff, rest @ ..] => {
-            decode_utf16(u16::from_be_bytes, rest).ok_or(YamlError::InvalidUtf16)?
-        }
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            String::from_utf8(rest.to_vec()).map_err(|_| YamlError::InvalidUtf8)?
-        }
+        (_, _, true) => return Err(YamlError::InvalidUtf16),
     };
     let is_allowed = |c: char| !c.is_control() || "\t\n\r\u{85}".contains(c);
     if text.chars().all(is_allowed) { Ok(text) } else { Err(YamlError::ControlCharacter) }

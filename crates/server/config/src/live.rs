@@ -36,7 +36,6 @@ pub enum SharedSettingError {
     Autopilot(#[from] AutopilotFlagError),
 }
 
-#[doc(hidden)]
 impl Config {
     /// Returns the flags that can change without a restart, with their current values.
     #[must_use]

@@ -19,7 +19,6 @@ type StartupLogField = (&'static str, Json);
 
 impl Config {
     /// Returns the state of every feature gate, for metrics.
-    #[doc(hidden)]
     pub fn feature_gate_states(&self) -> Vec<GateState> {
         gate_states(|gate| {
             Some(match gate {
@@ -37,7 +36,6 @@ impl Config {
 
     /// Returns the fields of the startup log line. `is_initialized` is whether the member already
     /// has a Raft log, and therefore belongs to a cluster.
-    #[doc(hidden)]
     pub fn startup_log_fields(&self, is_initialized: bool, release: &str) -> Vec<StartupLogField> {
         let mut fields = build_fields(release);
         fields.push(("member-initialized", json!(is_initialized)));
@@ -54,7 +52,6 @@ impl Config {
 
     /// Returns the settings that should be equal on all members, as flag names and values. The
     /// [live settings](Self::live_settings) are not included.
-    #[doc(hidden)]
     pub fn cross_checked_settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![
             (

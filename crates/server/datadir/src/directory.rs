@@ -170,9 +170,7 @@ impl DataDir {
     pub fn create(&self, stores: &ChosenStores) -> Result<(), Error> {
         ensure_dir(&self.root, "cannot access data directory")?;
         ensure_dir(&self.member, "cannot access member directory")?;
-        // Write the placeholder only in a new directory. Older releases reject it, so writing it to
-        // an existing directory would prevent a rollback. Such a directory gets it later, once the
-        // cluster has enabled the features of `state::Level::PLACEHOLDER`.
+        // An existing directory gets its placeholder once the member has joined.
         if StoreNames::read(&self.member)?.is_none() {
             // Create `spool` first: a directory with only a placeholder counts as a failed restore.
             ensure_dir(&self.spool, "cannot access the directory for snapshots")?;
@@ -191,7 +189,7 @@ impl DataDir {
     }
 
     /// Writes the placeholder `member/snap/db`, unless it exists. From then on, etcd refuses to use
-    /// the directory, and so do etcdd releases that predate [`state::Level::PLACEHOLDER`].
+    /// the directory.
     ///
     /// # Errors
     ///

@@ -67,7 +67,3 @@ pub use progress::{Progress, Step, throttled};
 pub use recovery_files::RecoveryFiles;
 pub use state_copy::StateCopy;
 pub use times_file::TimesFile;
-
-// The released name of `PartKind`, kept for applications that use it.
-#[doc(hidden)]
-pub use self::PartKind as Kind;

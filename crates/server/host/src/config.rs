@@ -137,7 +137,6 @@ pub struct MemberResources {
     pub removal_claims: Option<Arc<RemovalClaims>>,
     /// The maximum bytes of log that a leader retains for lagging peers, in addition to
     /// [`Config::trim`]. The leader also retains no more than the size of the store.
-    #[doc(hidden)]
     pub catch_up_bytes_max: u64,
 }
 

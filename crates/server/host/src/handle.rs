@@ -22,14 +22,13 @@ use proto::upgradepb::StatusResponse;
 use raftlog::Identity;
 use state::open::ClusterTransition;
 use state::{
-    Command, CommandOp, Fault, MemberChange, Members, Outcome, Published, StorageQuota, TimeToLive,
-    Verdict, Version,
+    Command, CommandOp, Fault, MemberChange, Members, Published, StorageQuota, TimeToLive, Verdict,
+    Version,
 };
 use tokio::sync::watch;
 use units::{LeaseId, NodeId, Revision};
 use upkeep::{Event, Incident, Introduction, RepairError, UpgradeAction, is_published};
 
-use crate::compat::{Ending, Unrepaired};
 use crate::config::Config;
 use crate::disks::{Defragmented, KeyspaceHash, Pace};
 use crate::error::WriteError;
@@ -155,13 +154,6 @@ impl Handle {
         &self.0.metrics
     }
 
-    /// An alias of [`metrics`](Self::metrics), kept for compatibility.
-    #[must_use]
-    #[deprecated(since = "0.1.5", note = "use `metrics`")]
-    pub fn figures(&self) -> &Metrics {
-        self.metrics()
-    }
-
     /// Adds all of this member's metrics to a Prometheus scrape. This works at any time, even while
     /// the member is waiting for its cluster.
     pub async fn show(&self, page: &mut Page) {
@@ -184,7 +176,6 @@ impl Handle {
     /// Returns the conditions that could prevent this member from serving a call with these
     /// `requirements`. `is_limited_learner` is always `false` in the result, because only the API
     /// layer knows which learners serve a limited set of calls.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn condition(&self, requirements: lifecycle::Requirements) -> lifecycle::ServingStatus {
@@ -199,31 +190,17 @@ impl Handle {
 
     /// Like [`linearize`](Self::linearize), but retries until it succeeds, and is not counted in
     /// metrics or as client load.
-    #[doc(hidden)]
     pub async fn wait_until_caught_up(&self) {
         self.0.requests.probe().await;
     }
 
     /// Waits until this member is ready, then probes its health and passes each result to `report`,
     /// until the member stops.
-    #[doc(hidden)]
     pub async fn run_health_probes(&self, report: impl Fn(lifecycle::ServingHealth)) {
         if self.ready().await.is_ok() {
             let prober = HealthProber { requests: &self.0.requests, report };
             self.0.shutdown.unless_stopped(prober.run()).await;
         }
-    }
-
-    /// The legacy form of [`execute`](Self::execute). It reports a write that exceeds a prefix
-    /// quota as [`NoSpace`](state::Refusal::NoSpace).
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the request is refused, or if its outcome is unknown.
-    #[deprecated(since = "0.1.5", note = "use `execute`")]
-    pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
-        let result = self.execute(command);
-        async move { Ok(result.await?.try_into()?) }
     }
 
     /// Proposes a command, and waits until it is applied. Sets the ID in the command's header, and
@@ -242,7 +219,6 @@ impl Handle {
 
     /// Like [`execute`](Self::execute), but for a client's command. It also rejects a command that
     /// would exceed the backend quota, and its error says why a command was rejected.
-    #[doc(hidden)]
     #[inline]
     pub fn write(
         &self,
@@ -440,7 +416,7 @@ impl Handle {
     ///
     /// Fails with [`Error::Stopped`] or [`Error::TooManyRequests`].
     pub fn watch(&self) -> Result<WatchStream, Error> {
-        WatchStream::open(&self.0.requests, Arc::clone(&self.0.reads), &self.0.memory)
+        WatchStream::open(&self.0.requests, &self.0.memory)
     }
 
     /// Renews a lease, if necessary through the leader. Returns its TTL in seconds, or `None` if
@@ -514,16 +490,6 @@ impl Handle {
         self.0.upkeep.repair(member).await
     }
 
-    /// Like [`repair_member`](Self::repair_member), but returns the error as a message.
-    ///
-    /// # Errors
-    ///
-    /// Fails in the same cases as [`repair_member`](Self::repair_member).
-    #[deprecated(since = "0.1.5", note = "use `repair_member`")]
-    pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
-        Ok(self.repair_member(member).await?)
-    }
-
     /// Returns the hash of a member's keyspace at a revision; 0 means that member's latest
     /// revision.
     ///
@@ -574,7 +540,6 @@ impl Handle {
     }
 
     /// Whether a disk has no space for more log entries.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.0.requests.free_space.intake() == node::Intake::Closed
@@ -582,14 +547,12 @@ impl Handle {
 
     /// Lets a bootstrapping member vote for and follow `peer`, or all peers if `peer` is `None`.
     /// See [`distrusts_peers`](crate::MemberResources::distrusts_peers).
-    #[doc(hidden)]
     pub fn trust(&self, peer: Option<NodeId>) {
         self.0.peer_rpc.queues.post(node::Event::Trust { peer });
     }
 
     /// Bootstraps the cluster as a mixed cluster that admits this version of etcd. See
     /// [`state::Machine::bootstrap_as_mixed`].
-    #[doc(hidden)]
     pub fn bootstrap_as_mixed(&self, version: Version) {
         self.0
             .peer_rpc
@@ -598,7 +561,6 @@ impl Handle {
     }
 
     /// Stops the member immediately, unless it has already stopped.
-    #[doc(hidden)]
     pub fn abort(&self, reason: StopReason) {
         self.0.shutdown.stop(reason);
     }
@@ -606,12 +568,6 @@ impl Handle {
     /// Waits until the member has stopped, and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         self.0.shutdown.stopped().await
-    }
-
-    /// Like [`stopped`](Self::stopped), but returns the reason as the legacy type [`Ending`].
-    #[deprecated(since = "0.1.5", note = "use `stopped`")]
-    pub async fn ended(&self) -> Ending {
-        self.stopped().await.into()
     }
 
     /// Stops the member gracefully. A leader first transfers leadership to another voter, if one is
@@ -623,8 +579,8 @@ impl Handle {
     ///
     /// Returns the reason why the member stopped. If the member had already failed, this returns
     /// that failure.
-    pub async fn stop(&self) -> Ending {
+    pub async fn stop(&self) -> StopReason {
         self.0.stop().await;
-        self.stopped().await.into()
+        self.stopped().await
     }
 }

@@ -43,7 +43,7 @@
 //! | `peers` | the transport, its connections, and outgoing peer RPCs |
 //! | `queues` | the threads' work queues, and the callers that wait for responses |
 //! | `latest`, `monitoring` | the current leader, state and journal fault; all metrics |
-//! | `error`, `compat` | request errors and stop reasons; types kept for API compatibility |
+//! | `error` | request errors and stop reasons |
 //!
 //! # Invariants
 //!
@@ -68,7 +68,6 @@
 //! [`Handle`] is the interface of a running member. A put goes from there through `requests` and
 //! `queues` to `threads`. [`start()`] shows how the subsystems are connected.
 
-mod compat;
 mod config;
 mod data_extent;
 mod disks;
@@ -97,7 +96,6 @@ mod threads;
 mod tokens;
 mod upkeep_tasks;
 
-pub use compat::{Ending, Unrepaired};
 pub use config::{CHECKPOINT_BYTES_MIN, Config, JournalingConfig, MemberResources, RevisionRaise};
 pub use data_extent::data_extent;
 pub use disks::space::{DataDisk, DiskSpace, MeasureSpace, SpaceMonitor};
@@ -117,11 +115,3 @@ pub use requests::{LeaseKeys, WatchStream};
 pub use start::{MakeConsensus, MemberComponents, bootstrap, start, start_journaled, start_with};
 pub use upkeep::{Checks, RepairError};
 pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};
-
-// Aliases under which these items were released, kept for compatibility.
-#[doc(hidden)]
-pub use self::{
-    DiskSpace as Room, DurationsByKind as ByKind, KeyspaceHash as Hashed, LeaderStatus as Leading,
-    LeaseKeys as Keys, MeasureSpace as Look, Metrics as Figures, TimeoutCause as Cause,
-    bootstrap as found, join_parallel as together,
-};

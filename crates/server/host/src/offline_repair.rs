@@ -125,10 +125,9 @@ impl OfflineRepairDriver {
                     engine.receive((from, header), scratch.clone(), config, pace, || u64::MAX);
                 tasks.spawn(async move { (id, copy.await) });
             }
-            Effect::Run { id, task: Task::StoreChunk(chunk) } => {
-                tasks.spawn(async move {
-                    (id, engine.store_chunk(chunk).await.map(|()| TaskOutput::Done))
-                });
+            Effect::Run { id, task: Task::EndCopy } => {
+                tasks
+                    .spawn(async move { (id, engine.end_copy().await.map(|()| TaskOutput::Done)) });
             }
             Effect::Run { id, task: Task::DiscardCopy } => {
                 tasks.spawn(async move { (id, engine.discard().await.map(|()| TaskOutput::Done)) });

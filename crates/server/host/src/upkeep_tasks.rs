@@ -179,7 +179,7 @@ impl UpkeepTasks {
                 let state = self.stores.pace.awaited_state(&state);
                 self.peers.send_copy(to, header, &state).await?
             }
-            Task::StoreChunk(chunk) => self.second_engine.store_chunk(chunk).await?,
+            Task::EndCopy => self.second_engine.end_copy().await?,
             Task::TransferLeader(to) => self.handover.transfer(to).await?,
             Task::LeaveService(_)
             | Task::ReceiveCopy { .. }

@@ -9,7 +9,7 @@ const FINGERPRINT_BYTES: usize = 6;
 #[must_use]
 pub fn fingerprint(token: &str) -> String {
     let hash = digest(&SHA256, token.as_bytes());
-    hash.as_ref()[..FINGERPRINT_BYTES].iter().map(|byte| format!("{byte:02x}")).collect()
+    base16ct::lower::encode_string(&hash.as_ref()[..FINGERPRINT_BYTES])
 }
 
 #[cfg(test)]

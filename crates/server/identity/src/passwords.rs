@@ -210,7 +210,6 @@ mod tests {
         }
     }
 
-    #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn hashing_runs_at_normal_scheduling_priority() {
         let niceness = || rustix::process::getpriority_process(None).expect("the thread exists");

@@ -57,7 +57,3 @@ pub use socket::{BindError, BoundAddresses, IncomingTunnels, PortSharing, Tunnel
 pub use startup::StartupGate;
 pub use unread::RequestBody;
 pub use workers::ConnectionThreads;
-
-// Aliases from the released API, which applications may still use.
-#[doc(hidden)]
-pub use self::{IncomingTunnels as Visitors, Tunnel as Passage};

@@ -660,7 +660,6 @@ fn builder(options: &Options, executor: StreamExecutor) -> auto::Builder<StreamE
 /// Returns the number of additional file descriptors reserved for Raft log segments that are
 /// retained for a slow peer. This is a sixteenth of the descriptors beyond the usual reserve. If
 /// the process may open 65,536 files, that is enough for 32 GB of log.
-#[doc(hidden)]
 #[must_use]
 pub fn log_descriptors_reserved() -> u64 {
     (connections_max(DESCRIPTORS_RESERVED) as u64 / 16).min(16 << 10)

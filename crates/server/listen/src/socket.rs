@@ -308,18 +308,8 @@ fn bind_udp_at(address: SocketAddr, ports: PortSharing) -> io::Result<UdpSocket>
 }
 
 /// Creates a UDP socket that child processes do not inherit.
-#[cfg(not(target_vendor = "apple"))]
 fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
     rustix::net::socket_with(family, SocketType::DGRAM, rustix::net::SocketFlags::CLOEXEC, None)
-}
-
-/// Creates a UDP socket that child processes do not inherit. macOS has no `SOCK_CLOEXEC`, so this
-/// takes a second call.
-#[cfg(target_vendor = "apple")]
-fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
-    let socket = rustix::net::socket(family, SocketType::DGRAM, None)?;
-    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
-    Ok(socket)
 }
 
 /// Binds a Unix socket. Replaces a stale socket left by a killed process, but never a socket that

@@ -19,8 +19,8 @@ use consensus::{Limits, ReadPolicy};
 use datadir::etcd::{AdoptionSettings, save_history};
 use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
-    Ending, Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents,
-    MemberResources, RevisionRaise, Scratch, SpaceMonitor,
+    Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents, MemberResources,
+    RevisionRaise, Scratch, SpaceMonitor, StopReason,
 };
 use lifecycle::StartFlags;
 use node::TrimPolicy;
@@ -270,7 +270,7 @@ fn host_config(
     host::Config {
         name: config.name.clone(),
         client_urls: config.advertise_client_urls.to_strings(),
-        version: api::VERSION.parse().expect("the API version is valid"),
+        version: proto::ETCD_VERSION.parse().expect("the API version is valid"),
         consensus: consensus::Config {
             // Placeholders: `host` sets the real ID and seed.
             id: NodeId(u64::MAX),
@@ -517,10 +517,9 @@ impl MemberContext {
         sink: Arc<dyn Sink>,
     ) -> Result<(Arc<dyn Transport>, PeerServices), Error> {
         let site = self.transport_site(identity, peer_io);
-        let revocations = Some(&self.security.outbound_revocations);
-        let carrier = self.chosen.transport.start_with_revocations(site, sink, revocations);
-        let Carrier { transport, served: routes, visitors: tunnels } =
-            carrier.map_err(|error| Error::Ended(Ending::Unfit(error.to_string())))?;
+        let carrier = self.chosen.transport.start(site, sink);
+        let Carrier { transport, routes, tunnels } =
+            carrier.map_err(|error| Error::Ended(StopReason::Unfit(error.to_string())))?;
         Ok((transport, PeerServices { routes, tunnels, enrollment_routes: None }))
     }
 
@@ -540,7 +539,9 @@ impl MemberContext {
             local_address: config.local_address(),
         };
         let PeerIo { runtime, sockets } = peer_io;
-        TransportSite { options, sockets, tls: self.security.peer_settings.clone(), runtime }
+        let tls = self.security.peer_settings.clone();
+        let revocations = Some(self.security.outbound_revocations.clone());
+        TransportSite { options, sockets, tls, revocations, runtime }
     }
 }
 

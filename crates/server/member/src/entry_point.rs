@@ -346,6 +346,6 @@ fn version_text(release: &str) -> String {
     let (os, arch) = (env::consts::OS, architecture());
     format!(
         "etcd Version: {}\nGit SHA: {sha}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
-        api::VERSION
+        proto::ETCD_VERSION
     )
 }

@@ -44,7 +44,7 @@ impl MemberFailure {
 
     pub(crate) fn into_error(self) -> Error {
         match self {
-            Self::Stopped(reason) => Error::Ended(reason.into()),
+            Self::Stopped(reason) => Error::Ended(reason),
             Self::Other(error) => error,
         }
     }

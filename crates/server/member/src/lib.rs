@@ -86,7 +86,7 @@ pub use datadir::{
     LogSite, Progress, Step, raise_descriptors_max,
 };
 pub use entry_point::{run, run_of, run_service};
-pub use host::{Handle, Unrepaired, UpgradeAction};
+pub use host::{Handle, UpgradeAction};
 pub use listen::Keepalive;
 pub use parts::{
     Carrier, ConsensusPart, IncomingTunnels, OpeningTunnel, Parts, TransportOptions, TransportPart,
@@ -98,7 +98,3 @@ pub use profile::ProfiledAllocator;
 pub use tls;
 /// The URLs that a [`TransportPart`] connects to.
 pub use urls::{Scheme, Url};
-
-// Released aliases, kept for compatibility.
-#[doc(hidden)]
-pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use autopilot::{certificates, settings};
 use config::Error;
 use host::Handle;
-use lifecycle::{Ending, ExitAction, Lifecycle, StopReason};
+use lifecycle::{ExitAction, Lifecycle, StopReason};
 use parking_lot::Mutex;
 use pki::MachineDir;
 use services::Services;
@@ -72,7 +72,7 @@ impl Member {
             started = Box::pin(start::run(&ctx, peer_listeners, &mut servers)) => started,
             revoked = Box::pin(certificates::maintain(&ctx.config, None)) => {
                 warn!("{revoked}");
-                Err(MemberExit { error: Error::Ended(Ending::Removed), next: ExitAction::Succeed })
+                Err(MemberExit { error: Error::Ended(StopReason::Removed), next: ExitAction::Succeed })
             }
         };
         let (mut running, lifecycle) = match started {
@@ -89,7 +89,7 @@ impl Member {
             }
         };
         let time_sampler = TimeSampler::start(&running.handle, &ctx);
-        running.ensure_placeholder(&ctx).await;
+        start::write_placeholder(&ctx).await;
         let api = running.api.as_ref().expect("the member has started");
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;
@@ -130,9 +130,9 @@ impl Member {
     /// # Errors
     ///
     /// Returns an error if the member has failed. With `--consensus=journal` or `--autopilot`,
-    /// [`Removed`](host::Ending::Removed) is an error too, because the member may rejoin: call
+    /// [`Removed`](host::StopReason::Removed) is an error too, because the member may rejoin: call
     /// [`stop`](Self::stop), and start it again. Also call `stop` after the journal has [lost
-    /// entries](host::Ending::is_journal_loss), so that the member's data is synced to disk.
+    /// entries](host::StopReason::JournalLoss), so that the member's data is synced to disk.
     pub async fn ended(&self) -> Result<(), Error> {
         self.wait_for_exit().await.map_err(|exit| exit.error)
     }

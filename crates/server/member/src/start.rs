@@ -25,8 +25,7 @@ use config::{ClusterState, Config, Error};
 use host::{Handle, Incident};
 use lifecycle::fencing::TimelineRecord;
 use lifecycle::{
-    Effect, Ending, Event, ExitAction, FailureCause, Lifecycle, RepairMarker, StartRefusal,
-    StopReason,
+    Effect, Event, ExitAction, FailureCause, Lifecycle, RepairMarker, StartRefusal, StopReason,
 };
 use listen::BoundSockets;
 use parking_lot::Mutex;
@@ -35,6 +34,7 @@ use tracing::warn;
 
 use self::early_peer_port::EarlyPeerPort;
 use self::etcd_conversion::InPlaceConversion;
+pub(crate) use self::etcd_conversion::write_placeholder;
 use self::files::StartupStorage;
 use self::recovery_effects::{ask_source_cluster, check_quorum_lost, find_timelines};
 pub(crate) use self::running::RunningMember;
@@ -133,7 +133,7 @@ pub(crate) fn handle_failure(
     loop {
         let write_result = match lifecycle.next(event) {
             Effect::Exit { refusal: Some(StartRefusal::Fenced(fence)), next } => {
-                let error = Error::Ended(Ending::Unfit(errors::fenced_message(&fence, ctx)));
+                let error = Error::Ended(StopReason::Unfit(errors::fenced_message(&fence, ctx)));
                 return MemberExit { error, next };
             }
             Effect::Exit { next, .. } => {
@@ -234,7 +234,7 @@ impl StartupDriver<'_> {
                     .set_running(RunningMember::start(ctx, storage, port, ignores_peers).await?));
             }
             Effect::StopAsRemoved => return Err(MemberFailure::Stopped(StopReason::Removed)),
-            Effect::WritePlaceholder => etcd_conversion::write_placeholder(ctx).await,
+            Effect::WritePlaceholder => write_placeholder(ctx).await,
             Effect::CheckData => corruption::check(&self.running().handle).await?,
             Effect::ServePeers => self.serve_peers()?,
             Effect::AwaitJoining => return self.running().await_joining().await,

@@ -133,7 +133,7 @@ fn add_network(page: &mut Page) {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -42,21 +42,12 @@ pub(crate) fn with_stack(context: *mut c_void, record: impl FnOnce(Stack)) {
 /// Returns the kernel's ID for the calling thread, or 0 on systems other than Linux.
 pub(crate) fn current_thread_id() -> c_int {
     // SAFETY: The call has no arguments and cannot fail.
-    #[cfg(target_os = "linux")]
-    return unsafe { libc::syscall(libc::SYS_gettid) } as c_int;
-    #[cfg(not(target_os = "linux"))]
-    0
+    unsafe { libc::syscall(libc::SYS_gettid) as c_int }
 }
 
 /// Sends a signal to a thread of this process.
-#[cfg(target_os = "linux")]
 pub(crate) fn send(signal: c_int, thread: c_int) -> nix::Result<()> {
     // SAFETY: The calls take only integers. The kernel rejects a thread ID of another process.
     Errno::result(unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, signal) })
         .map(drop)
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn send(_: c_int, _: c_int) -> nix::Result<()> {
-    Err(Errno::ENOSYS)
 }

@@ -1,8 +1,6 @@
 //! Tests the profiles of waiting threads. The test runs in its own process, because it signals all
 //! threads.
 
-#![cfg(target_os = "linux")]
-
 use std::sync::mpsc;
 use std::thread::Builder;
 

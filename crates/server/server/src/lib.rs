@@ -21,10 +21,6 @@ pub use member::{
     Error, Handle, HttpConfig, IncomingTunnels, JournalConfig, JournalConnector, JournalLocation,
     JournalPart, Keepalive, LeaseCheckpoints, LogPart, LogSite, Member, OpeningTunnel, Parts,
     Progress, Scheme, Step, TracingConfig, TransportOptions, TransportPart, TransportSite, Tunnel,
-    Unrepaired, Url, raise_descriptors_max, run, run_of, tls,
+    Url, raise_descriptors_max, run, run_of, tls,
 };
 pub use profile::ProfiledAllocator;
-
-// Released aliases, kept for compatibility.
-#[doc(hidden)]
-pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

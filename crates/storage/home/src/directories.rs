@@ -84,7 +84,6 @@ pub fn disk_usage(path: &Path) -> u64 {
 }
 
 /// Returns the disk space allocated to a file.
-#[doc(hidden)]
 #[must_use]
 pub fn allocated_bytes(metadata: &fs::Metadata) -> u64 {
     /// The unit in which file systems report used space, independent of their block size.

@@ -29,18 +29,15 @@ impl LockableFile {
     /// Returns [`TryLockError::WouldBlock`] if another handle has a conflicting lock, even in this
     /// process.
     pub fn try_lock_ofd(&self, mode: LockMode) -> Result<(), TryLockError> {
-        #[cfg(target_os = "linux")]
-        {
-            use nix::errno::Errno;
-            use nix::libc::{F_RDLCK, F_WRLCK};
+        use nix::errno::Errno;
+        use nix::libc::{F_RDLCK, F_WRLCK};
 
-            match self.set_lock(if mode == LockMode::Shared { F_RDLCK } else { F_WRLCK }) {
-                Ok(()) => return Ok(()),
-                Err(Errno::EAGAIN | Errno::EACCES) => return Err(TryLockError::WouldBlock),
-                // Some sandboxes lack OFD locks. etcd also falls back to `flock` there.
-                Err(Errno::EINVAL) => {}
-                Err(error) => return Err(TryLockError::Error(error.into())),
-            }
+        match self.set_lock(if mode == LockMode::Shared { F_RDLCK } else { F_WRLCK }) {
+            Ok(()) => return Ok(()),
+            Err(Errno::EAGAIN | Errno::EACCES) => return Err(TryLockError::WouldBlock),
+            // Some sandboxes lack OFD locks. etcd also falls back to `flock` there.
+            Err(Errno::EINVAL) => {}
+            Err(error) => return Err(TryLockError::Error(error.into())),
         }
         match mode {
             LockMode::Shared => self.0.try_lock_shared(),
@@ -48,7 +45,6 @@ impl LockableFile {
         }
     }
 
-    #[cfg(target_os = "linux")]
     fn set_lock(&self, kind: nix::libc::c_int) -> nix::Result<()> {
         use nix::fcntl::{FcntlArg, fcntl};
         use nix::libc::{SEEK_SET, flock};
@@ -80,7 +76,6 @@ impl Drop for LockableFile {
         // If unlocking fails, the lock is released when the last duplicate of the descriptor is
         // closed.
         let _best_effort = self.0.unlock();
-        #[cfg(target_os = "linux")]
         let _best_effort = self.set_lock(nix::libc::F_UNLCK);
     }
 }

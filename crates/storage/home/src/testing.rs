@@ -12,7 +12,6 @@
 
 mod contents;
 mod copies;
-#[cfg(target_os = "linux")]
 mod full_disks;
 mod killed;
 mod power_cuts;
@@ -23,7 +22,6 @@ pub use contents::{
     count_records, populated_directory, reported_corrupt_file,
 };
 pub use copies::crash;
-#[cfg(target_os = "linux")]
 pub use full_disks::{
     RecordSource, TmpfsDisk, a_defragmentation_on_a_full_disk_changes_nothing,
     a_replacement_on_a_full_disk_keeps_the_old_data, a_write_to_a_full_disk_stops_the_engine,

@@ -32,7 +32,7 @@ use std::process::ExitCode;
 use std::{env, io, iter, thread};
 
 use clap::{Parser, Subcommand, ValueEnum};
-use integration::{Release, Server};
+use integration::Server;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
@@ -171,8 +171,7 @@ fn main() -> io::Result<ExitCode> {
         .iter()
         .any(|seed| options.plan_for(*seed).0.kind == SetupKind::MixedWithRelease)
     {
-        // The newest release with a lower command level, so that `upgrade finish` has an effect.
-        fs::copy(Server::of_release(Release::V0_1_3).path, bin_dir.path().join("release"))?;
+        fs::copy(Server::of_previous_release().path, bin_dir.path().join("release"))?;
     }
     Ok(Campaign { options, bin_dir, totals: Mutex::default() }.run())
 }

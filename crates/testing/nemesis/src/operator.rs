@@ -91,7 +91,9 @@ impl Procedure {
             (Step::Upgrade, Some(_)) if !is_etcd => {
                 at = old[at % old.len()];
                 let upgrade = vec![Stop, Assign(role, ServerBinary::Current), Start];
-                [by_order(&[], &[FinishTooEarly]), upgrade].concat()
+                // The previous release has the same command level, so it blocks nothing.
+                let is_blocked = cluster.rollback_binary == Some(ServerBinary::Etcd);
+                [by_order(&[], if is_blocked { &[FinishTooEarly] } else { &[] }), upgrade].concat()
             }
             (Step::Downgrade, Some(ServerBinary::Etcd)) if binary == ServerBinary::Current => {
                 let forget = by_order(&[], &[Start, Stop]);

@@ -14,7 +14,6 @@ use crate::device::{Device, Image, IoCalls};
 pub struct Disk {
     device: Arc<Mutex<Device>>,
     path: PathBuf,
-    #[cfg(target_os = "linux")]
     mount: crate::mount::Mount,
     /// Declared last so that it is dropped last: a directory cannot be removed while it is mounted.
     temp_dir: Option<TempDir>,
@@ -28,18 +27,9 @@ impl Disk {
     /// Fails with [`io::ErrorKind::Unsupported`] if FUSE is missing, or this process may not use
     /// it.
     pub fn mount(directory: &Path) -> io::Result<Self> {
-        if cfg!(not(target_os = "linux")) {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
         fs::create_dir_all(directory)?;
         let (path, device) = (directory.canonicalize()?, Arc::new(Mutex::new(Device::new())));
-        Ok(Self {
-            #[cfg(target_os = "linux")]
-            mount: crate::mount::Mount::new(&path, &device)?,
-            device,
-            path,
-            temp_dir: None,
-        })
+        Ok(Self { mount: crate::mount::Mount::new(&path, &device)?, device, path, temp_dir: None })
     }
 
     /// Mounts a disk at a temporary directory. Panics if this machine does not allow that.
@@ -90,7 +80,6 @@ impl Disk {
         // Do not hold the device lock during invalidation, because the kernel waits for pending
         // calls in the root directory.
         let stale_names = std::mem::take(&mut self.device.lock().stale_names);
-        #[cfg(target_os = "linux")]
         stale_names.iter().for_each(|name| self.mount.invalidate(name));
         let mut device = self.device.lock();
         (device.is_on, device.planned_cut) = (true, None);

@@ -40,16 +40,12 @@
 //!
 //! Start with [`Disk`]. `file.rs` and `names.rs` decide what a power cut loses.
 
-#![cfg_attr(not(target_os = "linux"), expect(unused, reason = "only Linux can mount a disk"))]
-
 mod cuts;
 mod device;
 mod disk;
 mod file;
-#[cfg(target_os = "linux")]
 mod fuse;
 mod loss;
-#[cfg(target_os = "linux")]
 mod mount;
 mod names;
 mod tree;

@@ -12,14 +12,14 @@ pub(crate) mod upkeep;
 
 use ::upkeep::OfflineRepair;
 use bytes::Bytes;
-use consensus::{JournalEffect, Misfit};
+use consensus::{JournalEffect, StartMismatch};
 use lifecycle::Lifecycle;
 use lifecycle::bootstrap_check::BootstrapCheck;
 use lifecycle::checkpoints::CheckpointScheduler;
 use lifecycle::registration::MemberRegistration;
 use node::Lane;
 use raftlog::{Identity, LogReader, Marker, Opened};
-use state::{Command, Common, Completion, Level, Version};
+use state::{Command, CommonVersion, Completion, Level, Version};
 use units::{Entry, HardState, Index, NodeId, Position, Term, Time};
 use watch::{PendingResponse, ReadRequest, StreamId};
 
@@ -41,8 +41,8 @@ use actions::Action;
 use running::{RunningMember, Worker};
 
 /// The etcd version and the command level (the set of replicated features) of the newest release.
-pub(crate) const NEWEST: Common =
-    Common { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::NEWEST };
+pub(crate) const NEWEST: CommonVersion =
+    CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::NEWEST };
 
 /// A member, running or not. Its disks keep their content while it is down.
 pub(crate) struct Member {
@@ -51,7 +51,7 @@ pub(crate) struct Member {
     pub(crate) clock: Clock,
     pub(crate) random: Random,
     /// The version and the highest command level that its binary supports.
-    pub(crate) release: Common,
+    pub(crate) release: CommonVersion,
     /// Whether it stands in for an etcd member, and serves only the peer RPCs that etcd has.
     pub(crate) acts_as_etcd: bool,
     /// Whether its binary has failover handling, which binds proposals to a term so that they can
@@ -381,7 +381,9 @@ impl Member {
         let index = applied.position.index;
         match consensus::Start::of(opened, applied) {
             Ok(start) => Ok((durable, Some(start))),
-            Err(Misfit::EngineAhead) if self.installing == Some(index) => Ok((durable, None)),
+            Err(StartMismatch::EngineAhead) if self.installing == Some(index) => {
+                Ok((durable, None))
+            }
             Err(misfit) => Err(StartError::DataLost(cannot_start(self.id, &misfit))),
         }
     }
@@ -494,7 +496,7 @@ impl From<Violation> for StartError {
     }
 }
 
-fn cannot_start(id: NodeId, misfit: &Misfit) -> Violation {
+fn cannot_start(id: NodeId, misfit: &StartMismatch) -> Violation {
     Violation(format!("{id} cannot start: {misfit:?}"))
 }
 

@@ -199,15 +199,16 @@ impl Model {
             self.check_access(caller, &KeyAccess::for_command(command), before)?;
         }
         match CommandOp::of(command) {
-            CommandOp::SetRegistry(next) => self.set_registry(next),
+            CommandOp::SetRegistry(next) => {
+                self.set_registry(&next.decode().expect("members encode the registry"))
+            }
             _ => self.dispatch(index, command),
         }
     }
 
-    fn set_registry(&mut self, encoded: &[u8]) -> CommandResult {
-        let next = Registry::decode(encoded).expect("members encode the registry");
+    fn set_registry(&mut self, next: &Registry) -> CommandResult {
         if next.version != self.voter_targets.len() as u64 {
-            return Err(Refusal::Compacted);
+            return Err(Refusal::RegistryChanged);
         }
         self.voter_targets.push(next.voters as usize);
         Ok(Verdict::Done)
@@ -301,10 +302,12 @@ impl Model {
         transition: ClusterTransition,
     ) -> CommandResult {
         let (expected, is_possible, reopens) = match transition {
-            ClusterTransition::Finish => (open::finish(&self.members), self.level == 0, false),
+            ClusterTransition::Finish => {
+                (ClusterTransition::Finish.command(&self.members), self.level == 0, false)
+            }
             ClusterTransition::Reopen(version) => {
                 let is_possible = self.level >= Level::MIGRATION.0 && self.corrupt.is_empty();
-                (open::reopen(&self.members, version), is_possible, true)
+                (ClusterTransition::Reopen(version).command(&self.members), is_possible, true)
             }
         };
         // The command lists the members that its proposer has queried. They must still be the

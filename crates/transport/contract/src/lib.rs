@@ -49,7 +49,3 @@ pub use contract::{
     UnreadableSnapshot,
 };
 pub use mixed_cluster::{ETCD_SNAPSHOT, PeerProgram, Standing};
-
-// An alias that is part of the released API, so other crates may depend on it.
-#[doc(hidden)]
-pub use self::Responder as Answer;

@@ -134,7 +134,7 @@ async fn dial_direct(
             .await
         {
             Ok(Ok(())) => return Ok(channel),
-            // Releases up to 0.1.2 have neither the `Echo` method nor tunnels.
+            // etcd has neither the `Echo` method nor tunnels.
             Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(channel),
             Ok(Err(status)) => wire::describe_status(&status),
             Err(_) => "the peer did not answer in time".to_owned(),

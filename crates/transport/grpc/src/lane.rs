@@ -75,14 +75,13 @@ async fn connect_and_send(link: &GrpcLink, lane: Lane) -> String {
         "lane" = lane_name(lane),
         "established TCP streaming connection with remote peer"
     );
-    let can_upgrade = wire::offers_upgrade(response.metadata());
     let mut response = response.into_inner();
     let mut socket = tokio::select! {
         result = response.message() => return match result {
             Ok(_) => "the peer ended the stream".to_owned(),
             Err(status) => handle_status(link, &status),
         },
-        socket = upgrade(link, lane), if can_upgrade => socket,
+        socket = upgrade(link, lane) => socket,
     };
     // Replacing the queue's reader ends the gRPC request stream. The peer ends its response once it
     // has delivered all frames of that stream. Wait for the end of the response before sending on

@@ -24,7 +24,7 @@ use crate::wire::generated::peer_client::PeerClient;
 use crate::wire::generated::{Empty, LaneBatch};
 
 /// The retry delay after a peer has declined the call. The peer will accept once it has applied
-/// this member's new URLs, or has been upgraded to a release with this call.
+/// this member's new URLs.
 const DECLINED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Receives the peer's frames until the task is dropped.

@@ -15,7 +15,7 @@
 //! does not arrive, the lane stays on gRPC.
 //!
 //! The upgrade also avoids the several copies that HTTP/2 makes of each entry. Starting with gRPC
-//! keeps older releases and proxies working.
+//! keeps proxies working.
 
 pub(crate) mod receiving;
 mod sending;

@@ -89,13 +89,10 @@ pub(crate) fn read_lane(metadata: &MetadataMap) -> Result<Lane, Status> {
     })
 }
 
-/// Tells the sender of a lane that this member accepts upgraded connections.
+/// Tells the sender of a lane that this member accepts upgraded connections. Release 0.1.5
+/// waits for this offer.
 pub(crate) fn offer_upgrade(metadata: &mut MetadataMap) {
     metadata.insert(UPGRADE, AsciiMetadataValue::from_static(PROTOCOL));
-}
-
-pub(crate) fn offers_upgrade(metadata: &MetadataMap) -> bool {
-    read_text(metadata, UPGRADE) == Some(PROTOCOL)
 }
 
 fn read_id(metadata: &MetadataMap, name: &'static str) -> Result<u64, Status> {

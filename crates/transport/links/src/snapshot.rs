@@ -13,8 +13,7 @@
 //! from that offset.
 //!
 //! The receiver's [`Sink`](transport::Sink) does not see the interruption, and the final checksum
-//! covers the content of all connections. Releases up to 0.1.4 cannot resume: they reject the
-//! offset query, because it has no content.
+//! covers the content of all connections.
 //!
 //! A lost connection can look like the end of its stream. A sender that gives up therefore signals
 //! an abort explicitly, by sending a second header.

@@ -2,8 +2,7 @@
 //! (frames) over the connection that the peer has opened.
 //!
 //! For that, the accepting member also opens a stream for each lane (an ordered channel of frames).
-//! These streams stay idle as long as its own outgoing connection works. Releases up to 0.1.3 do
-//! not allow such streams, so they never open.
+//! These streams stay idle as long as its own outgoing connection works.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -364,33 +364,23 @@ fn doctor_reports_a_target_that_is_local_to_each_machine() {
     report.check_mentions("backup-missing", "fails to read the newest one");
 }
 
-/// Release 0.1.3 extends an encrypted chain with the changes of a member whose disk was rolled
-/// back.
+/// Release 0.1.3 wrote the fixture. It extended an encrypted chain with the changes of a member whose
+/// disk was rolled back.
 #[test]
-fn a_restore_refuses_a_chain_that_release_0_1_3_has_spliced() {
-    let mut cluster =
-        Cluster::start_server(&Server::of_release(integration::Release::V0_1_3), 1, &[]);
-    let new_etcdctl = cluster.own_etcdctl().with_long_timeout();
-    let old_etcdctl =
-        Etcdctl { path: cluster.members[0].server().sibling("etcdctl"), ..new_etcdctl.clone() };
+fn a_restore_refuses_a_spliced_chain() {
+    let directory = TempDir::new().expect("a temporary directory");
+    crate::fixtures::unpack("backups-spliced", directory.path());
+    let path = Server::under_test().sibling("etcdctl");
+    let etcdctl = Etcdctl { path, endpoints: vec!["127.0.0.1:1".to_owned()], flags: Vec::new() };
     let [target, file] =
-        ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
-    let (save, [key, _]) =
-        (["backup", "save", &target, "--encrypt-to", RECIPIENT], identity_files(cluster.path()));
-    wait_for_line(&old_etcdctl, &["upgrade", "status"], &["next: nothing"]);
-    old_etcdctl.run(&save);
-    // Both releases read each other's manifests.
-    roll_back_disk(&mut cluster.members[0], &old_etcdctl, || {
-        assert_eq!(new_etcdctl.json(&save)["kind"], "changes")
-    });
-    write_and_compact(&old_etcdctl);
-    assert_eq!(old_etcdctl.json(&save)["kind"], "changes");
+        ["backups", "file"].map(|it| directory.path().join(it).display().to_string());
+    let [key, _] = identity_files(directory.path());
 
     let restore =
         ["backup", "restore", &target, &file, "--identity-file", &key, "--skip-hash-check"];
-    let error = new_etcdctl.try_run(&restore[..6]).unwrap_err();
+    let error = etcdctl.try_run(&restore[..6]).unwrap_err();
     assert!(error.contains("does not restore the state"), "{error}");
     let verify = ["backup", "verify", &target, "--identity-file", &key];
-    new_etcdctl.wait_for_rejection(&verify, "differs from the cluster");
-    new_etcdctl.run(&restore);
+    etcdctl.wait_for_rejection(&verify, "differs from the cluster");
+    etcdctl.run(&restore);
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, Release, Server, WAIT_MAX, eventually, succeed};
+use integration::{Machine, succeed};
 
 use super::identities::{TlsClient, cert_issue, make_certificate};
 use super::{check_fails, new_token, run_for_stderr, three_machines, wait_for_roles};
@@ -104,38 +104,6 @@ fn a_voter_whose_certificate_was_revoked_in_its_absence_restores_the_quorum() {
     c.stop();
     b.spawn(&["join"]).wait_for("one is revoked");
     b.wait_for(READY_LINE);
-}
-
-#[test]
-fn a_revoked_certificate_of_release_0_1_4_keeps_the_quorum_until_upgrade_finish() {
-    let [mut a, mut b] = ["a", "b"].map(Machine::new);
-    for machine in [&mut a, &mut b] {
-        machine.binary = Server::of_release(Release::V0_1_4).path;
-    }
-    let token = a.init(&["--voters=2"]);
-    b.spawn(&["join", &token]).wait_for(READY_LINE);
-    wait_for_roles(&a.etcdctl(), "a b", "");
-    a.binary.clone_from(&Server::under_test().path);
-    a.stop().spawn(&["init"]).wait_for(READY_LINE);
-    let serial = TlsClient::from_pem(Some(b.file("peer.pem"))).serial();
-    check_fails(&a.etcdctl(), &format!("cert revoke {serial}"), "until `etcdctl upgrade finish`");
-    eventually(WAIT_MAX, "a write", || a.etcdctl().try_run(&["put", "key", "1"]));
-}
-
-#[test]
-fn before_upgrade_finish_an_incomplete_revocation_fails() {
-    let mut a = Machine::new("a");
-    a.binary = Server::of_release(Release::V0_1_3).path;
-    a.init(&[]);
-    a.binary.clone_from(&Server::under_test().path);
-    a.stop().spawn(&["init"]).wait_for(READY_LINE);
-    let (etcdctl, user) = (a.etcdctl(), TlsClient::issue(&a, "al", &["--prefix=app/"]));
-    check_fails(&etcdctl, "user delete al", "would inherit its certificates");
-    check_fails(&etcdctl, "cert revoke 4123456789abcdef", "until `etcdctl upgrade finish`");
-    let own = TlsClient::from_pem(Some(a.file("peer.pem"))).serial();
-    check_fails(&etcdctl, &format!("cert revoke {own}"), "cannot replace a revoked certificate");
-    check_fails(&etcdctl, "cert revoke al", "(revoked: 1): until `etcdctl upgrade finish`");
-    assert!(user.request(&a, "GET /version", "").is_err());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, Release, Server, WAIT_MAX, eventually, succeed};
+use integration::{Machine, Server, WAIT_MAX, eventually, succeed};
 use proto::etcdserverpb::PutRequest;
 use proto::etcdserverpb::kv_client::KvClient;
 use tempfile::TempDir;
@@ -17,7 +17,7 @@ use super::identities::{TlsClient, cert_issue, http_exchange, make_certificate};
 use super::leaks::StolenDisk;
 use super::{
     RECIPIENT, check_fails, identity_files, new_token, put_and_wait_for_backup, rotate,
-    run_for_stderr, run_interactive, three_machines, wait_for_line, wait_for_roles,
+    run_for_stderr, run_interactive, three_machines, wait_for_roles,
 };
 
 /// Signs a certificate for the root user, as an attacker with the machine's current CA key could.
@@ -146,46 +146,6 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
         assert_eq!([new.can_put(machine), old.can_put(machine)], [has_new, !has_new]);
         machine.etcdctl().run(&["ca", "start", "--nothing-leaked"]);
         machine.stop();
-    }
-}
-
-#[test]
-fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
-    let [mut a, mut b, mut c] = ["a", "b", "c"].map(Machine::new);
-    let old = Server::of_release(Release::V0_1_3).path;
-    (a.binary, c.binary) = (old.clone(), old);
-    let token = a.init(&["--voters=1"]);
-    let [kept, deleted] =
-        ["kept", "deleted"].map(|it| TlsClient::issue(&a, it, &["--prefix=app/"]));
-    check_fails(&a.etcdctl(), "user delete deleted", "the user is deleted, but");
-    b.spawn(&["join", &token]).wait_for(READY_LINE);
-    let first = TlsClient::from_pem(Some(b.dir.path().join("first.pem")));
-    fs::copy(b.file("root.pem"), b.dir.path().join("first.pem")).unwrap();
-    a.binary.clone_from(&b.binary);
-    a.stop().spawn(&["init"]).wait_for(READY_LINE);
-    c.spawn(&["join", &token]).wait_for(READY_LINE);
-    let etcdctl = a.etcdctl();
-    for line in ["ca start --nothing-leaked", "config set tls-san=a.example"] {
-        check_fails(&etcdctl, line, "upgrade finish");
-    }
-    c.binary.clone_from(&b.binary);
-    c.stop().spawn(&["join"]).wait_for(READY_LINE);
-    eventually(WAIT_MAX, "the upgrade", || etcdctl.try_run(&["upgrade", "finish"]));
-    wait_for_line(&etcdctl, &["cert", "list"], &[&deleted.serial(), "revoked"]);
-
-    etcdctl.run(&["config", "set", "tls-san=a.example"]);
-    let second = TlsClient::from_pem(Some(b.file("root.pem")));
-    until("a new serial number", || second.serial() != first.serial());
-    assert!(first.can_put(&a) && second.can_put(&a));
-    let status = etcdctl.json(&["autopilot", "status"]);
-    let removal =
-        etcdctl.output(&["member", "remove", status["members"][1]["id"].as_str().unwrap()], "");
-    assert!(String::from_utf8_lossy(&removal.stderr).contains("etcdctl ca start"));
-    until("the revocation", || !first.can_put(&a) && !second.can_put(&a));
-    for step in ["start", "reissue", "finish"] {
-        rotate(&etcdctl, &[step], &[]);
-        cert_issue(&a, "kept", &["--renew"]);
-        assert!(kept.can_put(&c));
     }
 }
 
@@ -335,22 +295,16 @@ fn a_rotation_renews_all_certificates_of_a_full_registry() {
 }
 
 #[test]
-fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk() {
+fn a_cluster_of_release_0_1_5_keeps_its_clients_during_an_upgrade() {
     let mut machines = ["a", "b", "c"].map(Machine::new);
-    machines.iter_mut().for_each(|it| it.binary = Server::of_release(Release::V0_1_4).path);
+    machines.iter_mut().for_each(|it| it.binary = Server::of_previous_release().path);
     let token = machines[0].init(&[]);
     machines[1..].iter_mut().for_each(|it| _ = it.spawn(&["join", &token]));
     let etcdctl = machines[0].etcdctl();
     wait_for_roles(&etcdctl, "a b c", "");
     let old_disk = StolenDisk::copy_from(&machines[2]);
-    check_fails(&etcdctl, "ca start", "or pass --nothing-leaked");
     rotate(&etcdctl, &["start", "reissue", "finish"], &[]);
-    cert_issue(&machines[0], "user", &["--prefix=app/"]);
-    check_fails(&etcdctl, "cert revoke user", "older release");
-    let target = format!("backup-target={}", machines[0].dir.path().display());
-    etcdctl.run(&["config", "set", &target, "backup-keep-for=2h"]);
-    check_fails(&etcdctl, "config set backup-keep-for=1h", "pass --yes");
-    let user = TlsClient::issue(&machines[0], "user", &[]);
+    let user = TlsClient::issue(&machines[0], "user", &["--prefix=app/"]);
     for at in 0..3 {
         let [mut upgraded, one, other] = machines;
         check_writes_succeed_during(&[&one, &other], &user, || {
@@ -360,7 +314,6 @@ fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk()
         assert!(user.can_put(&upgraded), "{at}");
         machines = [one, other, upgraded];
     }
-    check_fails(&etcdctl, "ca start --nothing-leaked", "run `etcdctl upgrade finish` first");
     eventually(WAIT_MAX, "the upgrade", || etcdctl.try_run(&["upgrade", "finish"]));
     assert!(machines.iter().all(|it| user.can_put(it) && !old_disk.can_get_certificates(it)));
     assert!(StolenDisk::copy_from(&machines[2]).can_get_certificates(&machines[0]));

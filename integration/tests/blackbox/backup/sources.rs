@@ -6,9 +6,7 @@ use std::fs;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use integration::{
-    Cluster, Load, Relay, Release, Server, Tools, WAIT_MAX, eventually, free_address,
-};
+use integration::{Cluster, Load, Server, Tools, WAIT_MAX, eventually, free_address};
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tonic::body::Body;
@@ -82,20 +80,6 @@ fn a_backup_has_the_users_and_leases_that_a_partitioned_member_lacks() {
     restored.roll_back("");
     assert_eq!(restored.run("user list"), "added-later\n");
     assert!(restored.run("lease list").contains(granted.split(' ').nth(1).unwrap()));
-}
-
-#[test]
-fn a_proxy_of_release_0_1_4_is_not_a_second_writer() {
-    let mut fixture = BackupFixture::start();
-    wait_for_timeline(&mut fixture.cluster);
-    let direct = fixture.cluster.endpoints();
-    let proxy = Relay::proxy(&Server::of_release(Release::V0_1_4), &direct, &[]);
-    fixture.save("first");
-    for endpoints in [vec![proxy.url.clone()], direct] {
-        fixture.ctl.endpoints = endpoints;
-        fixture.run("put a 1");
-        fixture.save("changes");
-    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use ureq::Agent;
 
 /// The flag that logs `etcdctl` in after [`Session::enable_auth`].
-pub(super) const AS_ROOT: &str = "--user=root:secret";
+pub(crate) const AS_ROOT: &str = "--user=root:secret";
 
 /// The number of requests in one history.
 const STEPS: usize = 80;

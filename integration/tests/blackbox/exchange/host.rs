@@ -134,7 +134,7 @@ impl Host {
     }
 }
 
-pub(crate) fn has_placeholder(root: &Path) -> bool {
+pub(super) fn has_placeholder(root: &Path) -> bool {
     let db = root.join("member/snap/db");
     db.metadata().is_ok_and(|metadata| metadata.len() < 4096)
         && fs::read_to_string(db).is_ok_and(|text| text.contains("etcdutl snapshot save"))

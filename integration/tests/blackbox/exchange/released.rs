@@ -30,10 +30,11 @@ use super::history::AS_ROOT;
 use super::host::{Host, Keys, has_placeholder};
 use super::in_place::crash_at_every_rename;
 use super::{Binaries, flag};
+use crate::doctor::Report;
 use crate::fixtures::{check_hash, unpack};
 
 /// Unpacks an archive, and returns its cluster without starting it.
-fn unpack_cluster(name: &str, members: usize, flags: &[&str]) -> Cluster {
+pub(crate) fn unpack_cluster(name: &str, members: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(&Binaries::ours().server, members, flags);
     let directory = cluster.path().to_owned();
     unpack(name, &directory);
@@ -66,6 +67,30 @@ fn quotas_rate_limits_and_v2_keys_are_preserved() {
         let page = cluster.members[0].client().http_get(&format!("v2/keys/{path}"));
         assert!(matches!(&page, Ok((200, node)) if node.contains(text)), "{path}: {page:?}");
     }
+}
+
+/// Below level 9, the hash differs at a revision that deletes all keys and recreates one.
+#[test]
+fn finishing_an_upgrade_corrects_the_hash_and_continues_backups() {
+    let mut cluster = unpack_cluster("format-3-member", 1, &[]);
+    cluster.start_all();
+    let etcdctl = cluster.own_etcdctl();
+    let status = etcdctl.run(&["upgrade", "status"]);
+    assert!(status.contains("waiting: "), "{status}");
+    assert!(status.contains("next: `etcdctl upgrade finish`"), "{status}");
+    crate::beside::delete_all_and_put_one(&etcdctl);
+    let old_hash = etcdctl.run(&["endpoint", "hashkv"]);
+    let target = cluster.path().join("backups");
+    let target = target.to_str().expect("the path is text");
+    etcdctl.run(&["backup", "save", target]);
+
+    Report::wait_for(&etcdctl, &[], &["upgrade-unfinished"]).follow("upgrade-unfinished", "finish");
+    cluster.members[0].wait_for_log(&["updated command level"]);
+    assert_ne!(etcdctl.run(&["endpoint", "hashkv"]), old_hash);
+    etcdctl.run(&["backup", "verify", target]);
+    etcdctl.run(&["put", "later", ""]);
+    etcdctl.run(&["backup", "save", target]);
+    assert!(etcdctl.run(&["backup", "list", target]).contains("changes"));
 }
 
 #[test]

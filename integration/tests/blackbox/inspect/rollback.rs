@@ -412,9 +412,9 @@ fn plaintext_objects_need_no_permission_for_their_whole_resource_type() {
 }
 
 #[test]
-fn a_plan_of_release_0_1_4_is_resumed_where_it_stopped() {
+fn a_plan_of_release_0_1_5_is_resumed_where_it_stopped() {
     let (cluster, ctl) = etcdd();
-    let released = Server::of_release(integration::Release::V0_1_4);
+    let released = Server::of_previous_release();
     let former = Etcdctl { path: released.sibling("etcdctl"), ..ctl.clone() };
     fill(&ctl, (0..6).map(|at| (format!("/{at}"), "v")));
     for line in ["del / --prefix", "put /later v", "quota set / --keys=3"] {

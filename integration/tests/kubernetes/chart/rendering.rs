@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use integration::{Process, Release, Tools};
+use integration::{Process, Tools};
 use tempfile::TempDir;
 
 use super::{CHART, export_chart};
@@ -71,7 +71,7 @@ fn a_trusted_issuer_needs_a_trust_bundle_unless_it_is_a_root() {
 fn the_statefulset_has_the_spec_of_the_last_release() {
     let directory = TempDir::new().expect("a temporary directory");
     let old_chart = directory.path().join("old.tgz");
-    export_chart(Release::V0_1_5.commit(), &old_chart);
+    export_chart(integration::PREVIOUS_RELEASE, &old_chart);
     let spec = |objects: Result<String, String>| {
         let objects = objects.expect("the values are valid");
         let statefulset = objects.split("\n---").find(|it| it.contains("kind: StatefulSet"));
@@ -102,9 +102,8 @@ fn hardening_and_name_overrides_are_opt_in() {
         assert!(with.contains(text) && !without.contains(text), "{text}");
     }
     assert!(!with.contains("runAsUser") && without.contains("runAsUser"));
-    for values in ["hook.guardQuorum=false", "image.tag=3.7.5-3"] {
-        assert!(!render(values).unwrap().contains("kind: Role") && without.contains("kind: Role"));
-    }
+    let unguarded = render("hook.guardQuorum=false").unwrap();
+    assert!(!unguarded.contains("kind: Role") && without.contains("kind: Role"));
 }
 
 #[test]

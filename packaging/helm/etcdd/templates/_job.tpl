@@ -29,7 +29,7 @@
   {{- $env = append $env (dict "name" "ETCDD_PASSWORD_FILE" "value" "/etc/etcdd/root/password") }}
 {{- end }}
 {{- if eq (last $command) "pause" }}
-  {{- /* A variable, because an image of release 0.1.4 would reject a flag. */}}
+  {{- /* A variable, because an image of release 0.1.5 would reject a flag. */}}
   {{- $env = append $env (dict "name" "ETCDD_FOUNDERS" "value" (include "etcdd.founders" .)) }}
 {{- else if eq (last $command) "resume" }}
   {{- $env = append $env (dict "name" "ETCDD_PEER_SERVICE" "value" (print $name "-peers")) }}
@@ -118,7 +118,7 @@ annotations:
   verbs: [get, patch]
 {{- end }}
 
-{{/* Not empty if the hooks guard the quorum. The images of releases up to 0.1.3 lack the commands. */}}
+{{/* Not empty if the hooks guard the quorum. */}}
 {{- define "etcdd.guardsQuorum" -}}
-{{- if and .Values.hook.enabled (dig "guardQuorum" true .Values.hook) (not (regexMatch "^3\\.7\\.[0-5]-[0-3]($|@)" .Values.image.tag)) }}true{{ end }}
+{{- if and .Values.hook.enabled (dig "guardQuorum" true .Values.hook) }}true{{ end }}
 {{- end }}

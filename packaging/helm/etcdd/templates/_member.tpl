@@ -6,7 +6,6 @@
 {{- $password := include "etcdd.passwordVolume" . }}
 {{- $trust := include "etcdd.trustVolume" . }}
 {{- $env := .Values.env | default list }}
-{{- /* A variable, because an image of release 0.1.3 would reject the flag. */}}
 {{- if and (or $backup.bucket $backup.claim) (dig "spill" true $backup) (not (get (.Values.flags | default dict) "backup-spill-dir")) }}
   {{- $env = prepend $env (dict "name" "ETCD_BACKUP_SPILL_DIR" "value" "/tmp") }}
 {{- end }}

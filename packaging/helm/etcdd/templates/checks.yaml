@@ -65,8 +65,7 @@
   {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
     {{- $notes := .metadata.annotations | default dict }}
     {{- $isOwn := eq (get $notes "meta.helm.sh/release-name") $.Release.Name }}
-    {{- /* Release 0.1.3 does not say which subchart an object is from. */}}
-    {{- $chart := get $notes "etcdd/chart" | default (ternary $.Template.BasePath "" (empty $live)) }}
+    {{- $chart := get $notes "etcdd/chart" }}
     {{- if and $isOwn (get $notes "etcdd/founders") (eq $chart $.Template.BasePath) (ne .metadata.name $name) }}
       {{- fail (printf "the name must stay %s: keep nameOverride and fullnameOverride; to add a second cluster, first upgrade without it" .metadata.name) }}
     {{- end }}

@@ -93,8 +93,6 @@ kind: Job
 metadata:
   {{- include "etcdd.hook" (list . "members" $events 0) | nindent 2 }}
 spec:
-  {{- /* The images of releases up to 0.1.4 lack the command that also passes without a cluster. */}}
-  {{- $isOld := regexMatch "^3\\.7\\.[0-5]-[0-4]($|@)" .Values.image.tag }}
-  {{- include "etcdd.job" (ternary $set (list . "kubernetes" "resize") $isOld) | nindent 2 }}
+  {{- include "etcdd.job" (list . "kubernetes" "resize") | nindent 2 }}
 {{- end }}
 {{- end }}

@@ -10,7 +10,8 @@ use futures_util::{StreamExt, stream};
 use harness::{MemberSetup, soon};
 use layers::{Counters, cache, cache_counted, merge_keep_alives, merge_watches, namespace};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::limits::{LimitChange, LimitList, PrefixQuota};
+use proto::limits::{LimitChange, PrefixQuota};
+use proto::limitspb::{LimitsResponse, ListRequest};
 use proto::{Reason, authpb, etcdserverpb as pb, inspectpb, v3electionpb as elect, v3lockpb};
 use server::{Config, Member};
 use services::{Caller, Services, Status, suite};
@@ -117,29 +118,37 @@ async fn locks_and_elections_are_inside_the_namespace() {
     .await;
 }
 
-/// Sends a limits request, and returns the prefixes of the quotas in the response.
-async fn quotas(services: &Services, request: pb::DowngradeRequest) -> Vec<Bytes> {
-    let response = services.maintenance.downgrade(&Caller::default(), request).await;
-    let list = LimitList::from_answer(&response.expect("the request is valid").version);
-    list.expect("the answer is a list").quotas.into_iter().map(|quota| quota.prefix).collect()
+/// Changes a limit, and returns the prefixes of the quotas in the response.
+async fn change_limit(services: &Services, change: LimitChange) -> Result<Vec<Bytes>, Status> {
+    services.limits.limits_change(&Caller::default(), change.into()).await.map(quota_prefixes)
+}
+
+async fn list_quotas(services: &Services) -> Vec<Bytes> {
+    let response = services.limits.limits_list(&Caller::default(), ListRequest::default()).await;
+    quota_prefixes(response.expect("the request is valid"))
+}
+
+fn quota_prefixes(response: LimitsResponse) -> Vec<Bytes> {
+    let list = response.limits.expect("the response has a list");
+    list.quotas.into_iter().map(|quota| quota.prefix).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quotas_are_inside_the_namespace() {
     with_member(async |member: Services| {
         let inside = namespace(member.clone(), "a/".into());
-        let set = |prefix: &'static str| {
-            LimitChange::SetQuota(PrefixQuota::new(prefix, None, Some(5))).request()
-        };
+        let set =
+            |prefix: &'static str| LimitChange::SetQuota(PrefixQuota::new(prefix, None, Some(5)));
         // A new cluster rejects quotas until it has raised its command level.
-        while member.maintenance.downgrade(&Caller::default(), set("b/")).await.is_err() {
+        while change_limit(&member, set("b/")).await.is_err() {
             put(&member, b"k", 0).await;
         }
-        assert_eq!(quotas(&inside, set("x/")).await, ["x/"]);
-        assert_eq!(quotas(&inside, set("")).await, ["", "x/"]);
-        let delete = LimitChange::DeleteQuota("x/".into()).request();
-        assert_eq!(quotas(&inside, delete).await, [""]);
-        assert_eq!(quotas(&member, LimitList::request()).await, ["a/", "b/"]);
+        assert_eq!(change_limit(&inside, set("x/")).await.unwrap(), ["x/"]);
+        assert_eq!(change_limit(&inside, set("")).await.unwrap(), ["", "x/"]);
+        let delete = LimitChange::DeleteQuota("x/".into());
+        assert_eq!(change_limit(&inside, delete).await.unwrap(), [""]);
+        assert_eq!(list_quotas(&inside).await, [""]);
+        assert_eq!(list_quotas(&member).await, ["a/", "b/"]);
     })
     .await;
 }

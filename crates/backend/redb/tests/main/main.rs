@@ -63,7 +63,6 @@ mod directories {
 }
 
 /// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.
-#[cfg(target_os = "linux")]
 mod full_disks {
     use std::path::Path;
 

@@ -23,7 +23,6 @@ mod crashes {
 }
 
 /// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.
-#[cfg(target_os = "linux")]
 mod full_disks {
     use std::path::Path;
 

@@ -91,7 +91,7 @@ pub struct SampledMember {
     pub endpoint: Option<String>,
     /// Whether the member runs etcd or etcdd. `None` if its metrics cannot be read.
     pub program: Option<Implementation>,
-    /// The etcdd release and commit. Releases before 0.1.3 do not report them.
+    /// The etcdd release and commit.
     pub release: Option<String>,
     /// The number of committed entries that the member has not applied yet.
     pub lag: Option<u64>,

@@ -80,7 +80,7 @@ pub enum MigrateError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberSoftware {
-    /// etcd, with its version. An etcdd release without migration support looks the same.
+    /// etcd, with its version.
     Etcd(String),
     /// etcdd.
     Etcdd,
@@ -268,8 +268,6 @@ async fn connect(
 
 /// Returns whether `error` is how etcd rejects a migration RPC, which it does not implement.
 fn is_unsupported(error: &Error) -> bool {
-    let Error::Refused { code, message, reason } = error else { return false };
-    *code == Code::Unimplemented
-        || *reason == Reason::NotSupportedForLearner
-        || message.ends_with("unknown method")
+    let Error::Refused { code, reason, .. } = error else { return false };
+    *code == Code::Unimplemented || *reason == Reason::NotSupportedForLearner
 }

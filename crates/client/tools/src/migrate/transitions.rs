@@ -50,8 +50,8 @@ async fn find_voter(
         inventory.etcdd_member.clone().filter(|connection| !connection.status.is_learner)
     else {
         // No voter that supports the migration RPCs responded at its own client URL.
-        let reason = "each voter runs etcd or an etcdd without this command, or is not reachable \
-                   at its own client URL; a proxy is not enough";
+        let reason = "each voter runs etcd, or is not reachable at its own client URL; a proxy is \
+                      not enough, so use a member that runs etcdd";
         return Err(make_error(reason.to_owned()));
     };
     Ok((inventory, voter.client))

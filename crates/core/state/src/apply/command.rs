@@ -16,6 +16,7 @@ use alloc::sync::Arc;
 
 use backend::Fault;
 use mvcc::Store;
+use proto::autopilotpb::Registry;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, CompactionResponse, PutRequest};
 use proto::limits::LimitChange;
@@ -28,13 +29,13 @@ use crate::apply::context::ApplyContext;
 use crate::apply::keys::{check_put, current_revision};
 use crate::apply::stats::CommandKind;
 use crate::codec::entry::{introduced_at, target_level};
-use crate::codec::operation::CommandOp;
+use crate::codec::operation::{CommandOp, Encoded};
 use crate::halt::Halt;
 use crate::level::{CommonVersion, ETCDD_ONLY_ID, Level, Version};
 use crate::permit::{self, PermissionRules};
 use crate::queries::response::ResponseCollector;
 use crate::records::alarm::{self, Alarms};
-use crate::records::limits::{KeyChange, LimitChangeError};
+use crate::records::limits::KeyChange;
 use crate::records::members::apply_attributes;
 use crate::records::quota::{self, StorageQuota, cost, txn_cost};
 use crate::records::{backups, downgrade, registry, timeline};
@@ -305,27 +306,25 @@ impl ApplyContext<'_> {
         self.batch.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
     }
 
-    /// Applies a command built by [`change_limits`](crate::change_limits).
     fn change_limits(
         &mut self,
         command: &Command,
-        change: &[u8],
+        change: Encoded<'_, LimitChange>,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         // The cluster may have been reopened for etcd since the command was proposed.
-        let change = LimitChange::from_bytes(change).filter(|_| self.level >= Level::LIMITS);
+        let change = change.decode().filter(|_| self.level >= Level::LIMITS);
         let Some(change) = change else { return Ok(Err(Refusal::Unsupported)) };
         let user = command.header.as_ref().map_or("", |header| &header.username);
         if let Err(refusal) = self.auth.check_root(user) {
             return Ok(Err(refusal.into()));
         }
-        Ok(match Arc::make_mut(&mut self.limits).change(change, &mut self.batch)? {
-            Ok(()) => Ok(Verdict::Done),
-            Err(LimitChangeError::Missing) => Err(Refusal::KeyNotFound),
-            Err(LimitChangeError::OutOfBounds) => Err(Refusal::KeyLength),
-        })
+        Ok(Arc::make_mut(&mut self.limits).change(change, &mut self.batch)?.map(|()| Verdict::Done))
     }
 
-    fn set_registry(&mut self, encoded_registry: &[u8]) -> Result<Verdict, Refusal> {
+    fn set_registry(
+        &mut self,
+        encoded_registry: Encoded<'_, Registry>,
+    ) -> Result<Verdict, Refusal> {
         self.registry =
             Arc::new(registry::replace(&self.registry, encoded_registry, self.batch.tables_mut())?);
         Ok(Verdict::Done)

@@ -11,7 +11,7 @@ use v2store::{Event, Method, Rejection, Request};
 
 use crate::Command;
 use crate::apply::context::ApplyContext;
-use crate::codec::operation::{V2Write, v2_command};
+use crate::codec::operation::{OwnCommand, V2Write};
 use crate::queries::response::ResponseCollector;
 use crate::records::quota;
 use crate::refusal::Refusal;
@@ -75,7 +75,7 @@ impl ApplyContext<'_> {
         self.track_v2_write(request, first_chunk.events);
         let mut remaining = first_chunk.continuation;
         while let Some(request) = remaining {
-            self.write_chunk(&v2_command(&request))?;
+            self.write_chunk(&OwnCommand::V2(request.clone()).into())?;
             let chunk = v2store::apply(self.batch.tables_mut(), &request, bytes_max)?;
             self.track_v2_write(&request, chunk.events);
             (self.v2, remaining) = (chunk.summary, chunk.continuation);

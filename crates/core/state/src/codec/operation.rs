@@ -1,8 +1,9 @@
-//! Classifies a [`Command`] as a [`CommandOp`], and builds the commands that only etcdd has.
+//! Classifies a [`Command`] as a [`CommandOp`], and encodes an [`OwnCommand`]. No other module knows
+//! how such a command is stored.
 //!
 //! `Command` is etcd's protobuf message, and existing logs contain it, so it cannot get new fields.
 //! etcdd's own commands are instead encoded as requests that no client can send, and that are
-//! no-ops for etcd and for releases that do not know them:
+//! no-ops for etcd:
 //!
 //! ```text
 //!   a v2 API write           a range with an empty key
@@ -15,12 +16,10 @@
 //!   finish, reopen, origin   a request that lists alarms, with 'F', 'O' or 'V' in the ID field
 //!                              member_id      members digest u32 · major u16 · minor u16
 //! ```
-//!
-//! The registry is the replicated state of the autopilot, which manages members, certificates and
-//! backups. A backup's identity is a random ID that the cluster commits for it. *Finish* turns a
-//! mixed cluster, which etcd can join, into an etcdd-only cluster, and *reopen* does the reverse:
-//! see [`open`](crate::open). The *origin* is the etcd version that the cluster migrated from. A
-//! command *level* is the set of commands and rules that a cluster has enabled.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::marker::PhantomData;
 
 use mvcc::Crc32c;
 use prost::Message;
@@ -39,6 +38,8 @@ use units::NodeId;
 
 use super::users::{UserChange, UserQuery};
 use crate::Command;
+#[cfg(doc)]
+use crate::Refusal;
 use crate::level::Version;
 
 /// The sort target of a range that carries a change of limits.
@@ -54,14 +55,38 @@ const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
 const ORIGIN_ID: u64 = b'V' as u64;
 
+/// A command that only etcdd has. Convert it into a [`Command`] to propose it. Until the cluster has
+/// reached the [`Level`](crate::Level) that introduced it, it is refused as
+/// [`Unsupported`](Refusal::Unsupported).
+#[derive(Clone)]
+pub enum OwnCommand {
+    /// Changes the [`Limits`](crate::Limits), and requires the `root` role. Its refusals are
+    /// [`Refusal::LimitNotFound`] and [`Refusal::LimitOutOfBounds`].
+    ChangeLimits(LimitChange),
+    /// Adds the random identity of a backup to the [`BackupLedger`](recovery::BackupLedger).
+    RecordBackup(u64),
+    /// Stores the [origin](crate::Published::origin) of a cluster that has just become etcdd-only.
+    RecordOrigin(Version),
+    /// Replaces the [registry](crate::Published::registry) with a changed copy, which still has the
+    /// version that was read. Its refusals are [`Refusal::RegistryChanged`] and
+    /// [`Refusal::RegistryFull`].
+    SetRegistry(Box<Registry>),
+    /// Switches between a [mixed](crate::mixed) and an etcdd-only cluster. It is refused as
+    /// unsupported if the members no longer match the digest, if a cluster that is to finish is
+    /// already above the first level, or if one that is to be reopened
+    /// [uses something that etcd lacks](crate::Published::obstacles_to_reopen).
+    Transition(ClusterTransition, MembersDigest),
+    /// Writes to the [v2 store](crate::v2).
+    V2(v2store::Request),
+}
+
 /// The operation that a command performs, with a reference to its request.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum CommandOp<'a> {
     /// Lists, raises or clears alarms.
     Alarm(&'a AlarmRequest),
-    /// Changes a prefix quota or a per-user rate limit. Holds an encoded [`LimitChange`].
-    ChangeLimits(&'a [u8]),
+    /// Changes a prefix quota or a per-user rate limit.
+    ChangeLimits(Encoded<'a, LimitChange>),
     /// Changes users or roles.
     ChangeUsers(UserChange<'a>),
     /// Stores the remaining TTLs of leases.
@@ -81,7 +106,6 @@ pub enum CommandOp<'a> {
     /// Reads users or roles.
     ReadUsers(UserQuery<'a>),
     /// Records the identity of a backup.
-    #[doc(hidden)]
     RecordBackup(u64),
     /// Records the etcd version that the cluster ran before it became etcdd-only. Below
     /// [`Level::CORRECTED`](crate::Level::CORRECTED), the command only lists alarms.
@@ -92,8 +116,8 @@ pub enum CommandOp<'a> {
     SetAttributes(&'a ClusterMemberAttrSetRequest),
     /// Enables or cancels a downgrade.
     SetDowngrade(&'a DowngradeInfoSetRequest),
-    /// Replaces the autopilot's registry. Holds an encoded [`Registry`].
-    SetRegistry(&'a [u8]),
+    /// Replaces the autopilot's registry.
+    SetRegistry(Encoded<'a, Registry>),
     /// Sets the cluster version and the command level.
     SetVersion(&'a ClusterVersionSetRequest),
     /// Has no effect. etcd's downgrade tests use it.
@@ -121,6 +145,9 @@ pub enum ClusterTransition {
 /// A checksum of all member IDs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MembersDigest(u32);
+
+/// The argument of an [`OwnCommand`], which has not been decoded yet.
+pub struct Encoded<'a, T>(&'a [u8], PhantomData<T>);
 
 /// A v2 API request that has not been decoded yet.
 #[derive(Clone, Copy)]
@@ -173,8 +200,8 @@ impl<'a> CommandOp<'a> {
             BACKUP_TARGET => {
                 Some(Self::RecordBackup(u64::from_be_bytes(range.key[..].try_into().ok()?)))
             }
-            LIMITS_TARGET => Some(Self::ChangeLimits(&range.key)),
-            REGISTRY_TARGET => Some(Self::SetRegistry(&range.key)),
+            LIMITS_TARGET => Some(Self::ChangeLimits(Encoded(&range.key, PhantomData))),
+            REGISTRY_TARGET => Some(Self::SetRegistry(Encoded(&range.key, PhantomData))),
             _ => None,
         }
     }
@@ -194,6 +221,36 @@ impl<'a> CommandOp<'a> {
             ORIGIN_ID => Some(Self::RecordOrigin(version, request)),
             _ => None,
         }
+    }
+}
+
+impl<T> Clone for Encoded<'_, T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for Encoded<'_, T> {}
+
+impl<'a, T> Encoded<'a, T> {
+    /// Returns the argument in its protobuf encoding.
+    pub(crate) fn bytes(self) -> &'a [u8] {
+        self.0
+    }
+}
+
+impl Encoded<'_, LimitChange> {
+    /// Returns `None` if the change is malformed.
+    pub(crate) fn decode(self) -> Option<LimitChange> {
+        LimitChange::from_bytes(self.0)
+    }
+}
+
+impl Encoded<'_, Registry> {
+    /// Returns the registry with its next version, or `None` if it is malformed.
+    #[must_use]
+    pub fn decode(self) -> Option<Registry> {
+        Registry::decode(self.0).ok()
     }
 }
 
@@ -229,68 +286,43 @@ impl V2Write<'_> {
     }
 }
 
-/// Builds the command for a v2 API request.
-#[must_use]
-pub fn v2_command(request: &v2store::Request) -> Command {
-    let range = RangeRequest {
-        range_end: request.encode_to_vec().into(),
-        limit: i64::try_from(request.stored_bytes().unwrap_or(0)).unwrap_or(i64::MAX),
-        serializable: request.imported_after.is_some(),
-        ..RangeRequest::default()
-    };
-    Command { range: Some(range), ..Command::default() }
+impl From<OwnCommand> for Command {
+    fn from(command: OwnCommand) -> Self {
+        match command {
+            OwnCommand::ChangeLimits(change) => range_command(LIMITS_TARGET, change.to_bytes()),
+            OwnCommand::RecordBackup(identity) => {
+                range_command(BACKUP_TARGET, identity.to_be_bytes().to_vec())
+            }
+            OwnCommand::RecordOrigin(version) => {
+                alarm_command(ORIGIN_ID, MembersDigest::of([]), version)
+            }
+            OwnCommand::SetRegistry(mut registry) => {
+                registry.version = registry.version.saturating_add(1);
+                range_command(REGISTRY_TARGET, registry.encode_to_vec())
+            }
+            OwnCommand::Transition(ClusterTransition::Finish, members) => {
+                alarm_command(FINISH_ID, members, Version::etcd(7))
+            }
+            OwnCommand::Transition(ClusterTransition::Reopen(version), members) => {
+                alarm_command(REOPEN_ID, members, version)
+            }
+            OwnCommand::V2(request) => {
+                let range = RangeRequest {
+                    range_end: request.encode_to_vec().into(),
+                    limit: i64::try_from(request.stored_bytes().unwrap_or(0)).unwrap_or(i64::MAX),
+                    serializable: request.imported_after.is_some(),
+                    ..RangeRequest::default()
+                };
+                Self { range: Some(range), ..Self::default() }
+            }
+        }
+    }
 }
 
 /// Returns the v2 API request in a command, if there is one.
 #[must_use]
 pub fn v2_request(command: &Command) -> Option<v2store::Request> {
     if let CommandOp::V2(write) = CommandOp::of(command) { write.decode() } else { None }
-}
-
-/// Builds the command that replaces the registry with a changed copy. Only members propose it, so
-/// it needs no permission.
-///
-/// The command is refused with [`Refusal::Compacted`](crate::Refusal::Compacted) if another change
-/// was applied first, and with [`Refusal::NoSpace`](crate::Refusal::NoSpace) if the registry is too
-/// large.
-#[must_use]
-pub fn set_registry(mut changed: Registry) -> Command {
-    changed.version = changed.version.saturating_add(1);
-    let (key, sort_target) = (changed.encode_to_vec().into(), REGISTRY_TARGET);
-    Command {
-        range: Some(RangeRequest { key, sort_target, ..RangeRequest::default() }),
-        ..Command::default()
-    }
-}
-
-/// Builds the command that records the identity of a backup. Only members propose it, so it needs
-/// no permission.
-#[doc(hidden)]
-#[must_use]
-pub fn record_backup(identity: u64) -> Command {
-    let key = identity.to_be_bytes().to_vec().into();
-    let range = RangeRequest { key, sort_target: BACKUP_TARGET, ..RangeRequest::default() };
-    Command { range: Some(range), ..Command::default() }
-}
-
-/// Builds the command that changes the [`Limits`](crate::Limits). It requires the `root` role.
-///
-/// The command is refused with [`KeyNotFound`](crate::Refusal::KeyNotFound) if the limit to delete
-/// does not exist, and with [`KeyLength`](crate::Refusal::KeyLength) if the change is invalid or
-/// there would be too many limits.
-#[must_use]
-pub fn change_limits(change: &LimitChange) -> Command {
-    let key = change.to_bytes().into();
-    let range = RangeRequest { key, sort_target: LIMITS_TARGET, ..RangeRequest::default() };
-    Command { range: Some(range), ..Command::default() }
-}
-
-/// Builds the command for a transition. It takes effect only if the members still match the digest.
-pub(crate) fn transition_command(transition: ClusterTransition, members: MembersDigest) -> Command {
-    match transition {
-        ClusterTransition::Finish => alarm_command(FINISH_ID, members, Version::etcd(7)),
-        ClusterTransition::Reopen(version) => alarm_command(REOPEN_ID, members, version),
-    }
 }
 
 /// Returns the transition that a command requests, if any.
@@ -300,11 +332,9 @@ pub fn transition(command: &Command) -> Option<ClusterTransition> {
     Some(transition)
 }
 
-/// Builds the command that stores the [origin](crate::Published::origin) of a cluster that has just
-/// become etcdd-only. It has no effect below [`Level::CORRECTED`](crate::Level::CORRECTED).
-#[must_use]
-pub fn remember_origin(version: Version) -> Command {
-    alarm_command(ORIGIN_ID, MembersDigest::of([]), version)
+fn range_command(sort_target: i32, key: Vec<u8>) -> Command {
+    let range = RangeRequest { key: key.into(), sort_target, ..RangeRequest::default() };
+    Command { range: Some(range), ..Command::default() }
 }
 
 fn alarm_command(id: u64, MembersDigest(digest): MembersDigest, version: Version) -> Command {

@@ -41,7 +41,6 @@ impl RoutineWrite {
 
     /// Returns whether the entry revokes a lease, deletes a range, or contains a nested
     /// transaction.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn may_delete_many(entry: &Entry) -> bool {

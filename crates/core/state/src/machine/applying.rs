@@ -238,7 +238,6 @@ impl Machine {
     /// # Errors
     ///
     /// Returns a [`Halt`] if the member must stop.
-    #[doc(hidden)]
     pub fn apply_group_renewing_leases(
         &mut self,
         now: Time,

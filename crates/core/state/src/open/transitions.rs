@@ -21,7 +21,7 @@ use units::Position;
 use super::v2;
 use crate::Command;
 use crate::apply::context::ApplyContext;
-use crate::codec::operation::{ClusterTransition, MembersDigest, transition_command};
+use crate::codec::operation::{ClusterTransition, MembersDigest, OwnCommand};
 use crate::level::{CommonVersion, Level, Version};
 use crate::permit::LeaseWriterCache;
 use crate::published::Published;
@@ -43,23 +43,12 @@ const OLDEST_ETCD: Version = Version::etcd(4);
 /// finished.
 const NEWEST_ETCD: Version = Version::etcd(7);
 
-/// Builds the command that makes a cluster etcdd-only. It is refused as
-/// [unsupported](Refusal::Unsupported) if the membership no longer matches `members`, or if the
-/// cluster is already above the first command level.
-#[must_use]
-pub fn finish(members: &Members) -> Command {
-    transition_command(ClusterTransition::Finish, MembersDigest::of(members.current.keys()))
-}
-
-/// Builds the command that reopens a cluster for a minor version of etcd. It is refused as
-/// [unsupported](Refusal::Unsupported) if the membership no longer matches `members`, or if the
-/// cluster [uses something that etcd does not support](Published::obstacles_to_reopen).
-#[must_use]
-pub fn reopen(members: &Members, version: Version) -> Command {
-    transition_command(
-        ClusterTransition::Reopen(version),
-        MembersDigest::of(members.current.keys()),
-    )
+impl ClusterTransition {
+    /// Returns the command for this transition, which takes effect only with these members.
+    #[must_use]
+    pub fn command(self, members: &Members) -> Command {
+        OwnCommand::Transition(self, MembersDigest::of(members.current.keys())).into()
+    }
 }
 
 /// Durably marks a new member's engine as belonging to a mixed cluster. An engine that has already

@@ -25,6 +25,7 @@ use proto::etcdserverpb::PutRequest;
 use proto::limits::{LIMITS_MAX, LimitChange, LimitList, PrefixQuota, UserLimit};
 use proto::prefix_end;
 
+use crate::refusal::Refusal;
 use crate::tables::{CLUSTER, QUOTA, USER_LIMIT, damaged, for_each_record};
 
 /// The number of records that a usage scan reads ahead. The scan reads all records anyway, so this
@@ -40,15 +41,6 @@ pub struct Limits {
     /// The usage for each of `rules`.
     used: Vec<QuotaUsage>,
     users: Arc<BTreeMap<String, UserLimit>>,
-}
-
-/// Why the limits cannot be changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LimitChangeError {
-    /// The limit to delete does not exist.
-    Missing,
-    /// The name is too long, or there would be too many limits.
-    OutOfBounds,
 }
 
 /// A put or delete to check against the quotas.
@@ -153,16 +145,16 @@ impl Limits {
         &mut self,
         change: LimitChange,
         batch: &mut Group,
-    ) -> Result<Result<(), LimitChangeError>, Fault> {
+    ) -> Result<Result<(), Refusal>, Fault> {
         if !change.is_valid() {
-            return Ok(Err(LimitChangeError::OutOfBounds));
+            return Ok(Err(Refusal::LimitOutOfBounds));
         }
         Ok(match change {
             LimitChange::SetQuota(quota) => self.set_quota(quota, batch)?,
             LimitChange::DeleteQuota(prefix) => self.delete_quota(&prefix, batch.tables_mut()),
             LimitChange::SetUserLimit(limit) => self.set_user(limit, batch.tables_mut()),
             LimitChange::DeleteUserLimit(user) => self.delete_user(&user, batch.tables_mut()),
-            _ => Err(LimitChangeError::OutOfBounds),
+            _ => Err(Refusal::LimitOutOfBounds),
         })
     }
 
@@ -269,14 +261,14 @@ impl Limits {
         &mut self,
         mut quota: PrefixQuota,
         batch: &mut Group,
-    ) -> Result<Result<(), LimitChangeError>, Fault> {
+    ) -> Result<Result<(), Refusal>, Fault> {
         let mut quotas = self.quotas();
         let (index, used) = match self.find(&quota.prefix) {
             Ok(index) => {
                 quotas.remove(index);
                 (index, self.used[index])
             }
-            Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(LimitChangeError::OutOfBounds)),
+            Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(Refusal::LimitOutOfBounds)),
             Err(index) => (index, Self::count_usage(&batch.reader(), &quota)?),
         };
         (quota.keys, quota.bytes, quota.counted_at) = (used.keys, used.bytes, 0);
@@ -286,12 +278,8 @@ impl Limits {
         Ok(Ok(()))
     }
 
-    fn delete_quota(
-        &mut self,
-        prefix: &[u8],
-        tables: &mut Overlay,
-    ) -> Result<(), LimitChangeError> {
-        let index = self.find(prefix).map_err(|_| LimitChangeError::Missing)?;
+    fn delete_quota(&mut self, prefix: &[u8], tables: &mut Overlay) -> Result<(), Refusal> {
+        let index = self.find(prefix).map_err(|_| Refusal::LimitNotFound)?;
         let mut quotas = self.quotas();
         quotas.remove(index);
         self.set_quotas(quotas);
@@ -299,17 +287,17 @@ impl Limits {
         Ok(())
     }
 
-    fn set_user(&mut self, limit: UserLimit, tables: &mut Overlay) -> Result<(), LimitChangeError> {
+    fn set_user(&mut self, limit: UserLimit, tables: &mut Overlay) -> Result<(), Refusal> {
         if self.users.len() >= LIMITS_MAX && !self.users.contains_key(&limit.user) {
-            return Err(LimitChangeError::OutOfBounds);
+            return Err(Refusal::LimitOutOfBounds);
         }
         tables.put(CLUSTER, [USER_LIMIT, limit.user.as_bytes()].concat(), limit.encode_to_vec());
         Arc::make_mut(&mut self.users).insert(limit.user.clone(), limit);
         Ok(())
     }
 
-    fn delete_user(&mut self, user: &str, tables: &mut Overlay) -> Result<(), LimitChangeError> {
-        Arc::make_mut(&mut self.users).remove(user).ok_or(LimitChangeError::Missing)?;
+    fn delete_user(&mut self, user: &str, tables: &mut Overlay) -> Result<(), Refusal> {
+        Arc::make_mut(&mut self.users).remove(user).ok_or(Refusal::LimitNotFound)?;
         tables.delete(CLUSTER, [USER_LIMIT, user.as_bytes()].concat());
         Ok(())
     }

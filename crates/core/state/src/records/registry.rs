@@ -11,6 +11,7 @@ use mvcc::Overlay;
 use prost::Message;
 use proto::autopilotpb::Registry;
 
+use crate::codec::operation::Encoded;
 use crate::refusal::Refusal;
 use crate::tables::{CLUSTER, REGISTRY, damaged};
 
@@ -19,21 +20,20 @@ pub(crate) fn open(view: &dyn View) -> Result<Registry, Fault> {
     Registry::decode(stored).map_err(|_| damaged(CLUSTER, "the registry is malformed"))
 }
 
-/// Replaces `current` with the `encoded` registry, which must have the next version. A version
-/// conflict is reported as [`Refusal::Compacted`]. See [`set_registry`](crate::set_registry).
+/// Replaces `current` with the `encoded` registry, which must have the next version.
 pub(crate) fn replace(
     current: &Registry,
-    encoded: &[u8],
+    encoded: Encoded<'_, Registry>,
     tables: &mut Overlay,
 ) -> Result<Registry, Refusal> {
-    if encoded.len() > Registry::BYTES_MAX {
-        return Err(Refusal::NoSpace);
+    if encoded.bytes().len() > Registry::BYTES_MAX {
+        return Err(Refusal::RegistryFull);
     }
-    let updated = Registry::decode(encoded).map_err(|_| Refusal::Unsupported)?;
+    let updated = encoded.decode().ok_or(Refusal::Unsupported)?;
     if Some(updated.version) != current.version.checked_add(1) {
-        return Err(Refusal::Compacted);
+        return Err(Refusal::RegistryChanged);
     }
-    tables.put(CLUSTER, REGISTRY, encoded.to_vec());
+    tables.put(CLUSTER, REGISTRY, encoded.bytes().to_vec());
     Ok(updated)
 }
 

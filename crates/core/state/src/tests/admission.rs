@@ -2,7 +2,8 @@
 
 use super::world::{VERSION, World, delete, put};
 use crate::admission::{AvailableSpace, ProposedWrite, WriteRejection, admit};
-use crate::open::{Forbidden, reopen};
+use crate::open::ClusterTransition;
+use crate::open::Forbidden;
 use crate::{Command, Level, MemberChange, StorageQuota, cost, downgrade_to};
 
 const FULL: AvailableSpace =
@@ -43,7 +44,7 @@ fn a_mixed_cluster_rejects_what_etcd_would_apply_differently() {
     world.raise_level(Level::MIGRATION);
     let downgrade = downgrade_to(None);
     assert_eq!(check(&world, &downgrade, AvailableSpace::UNLIMITED), Ok(()));
-    world.run(reopen(&world.published().members, VERSION)).unwrap();
+    world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)).unwrap();
     let rejection = WriteRejection::MixedCluster(Forbidden::Downgrade);
     assert_eq!(check(&world, &downgrade, AvailableSpace::UNLIMITED), Err(rejection));
 }

@@ -6,7 +6,7 @@ use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use recovery::ledger::{BackupLedger, Corruption};
 
 use super::world::World;
-use crate::{Command, Level, Refusal, record_backup};
+use crate::{Command, Level, OwnCommand, Refusal};
 
 fn ledger(world: &World) -> BackupLedger {
     world.published().backup_ledger().expect("no faults")
@@ -23,7 +23,7 @@ fn alarm(world: &mut World, action: AlarmAction, alarm: AlarmType) -> u64 {
 fn the_ledger_stays_empty_below_its_command_level() {
     let mut world = World::new();
     world.raise_level(Level::SHARED_SETTINGS);
-    assert_eq!(world.run(record_backup(5)).err(), Some(Refusal::Unsupported));
+    assert_eq!(world.run(OwnCommand::RecordBackup(5).into()).err(), Some(Refusal::Unsupported));
     alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
     assert_eq!(ledger(&world), BackupLedger::default());
 }
@@ -35,7 +35,7 @@ fn the_ledger_is_updated_during_alarms_without_creating_a_revision() {
     let index = alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
     alarm(&mut world, AlarmAction::Activate, AlarmType::Corrupt);
     alarm(&mut world, AlarmAction::Activate, AlarmType::Nospace);
-    world.run(record_backup(5)).expect("no alarm forbids it");
+    world.run(OwnCommand::RecordBackup(5).into()).expect("no alarm forbids it");
     assert_eq!(ledger(&world).corruptions, [Corruption { member: 7, index }]);
 
     let index = alarm(&mut world, AlarmAction::Deactivate, AlarmType::Corrupt);

@@ -17,8 +17,9 @@ use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX, PrefixQuota, UserLi
 use super::database::{dumped, file, loaded};
 use super::world::{CONFIG, VERSION, World, bytes, delete, op, put, range, txn_of};
 use crate::database::{LIMITS, META, STORAGE_VERSION, compare, needed_level};
-use crate::open::{Forbidden, reopen};
-use crate::{Command, Config, Level, Machine, Refusal, StateExport, Verdict, change_limits};
+use crate::open::ClusterTransition;
+use crate::open::Forbidden;
+use crate::{Command, Config, Level, Machine, OwnCommand, Refusal, StateExport, Verdict};
 
 /// Nested prefixes, and siblings that sort between a prefix and its keys.
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
@@ -32,16 +33,20 @@ fn world() -> World {
     world
 }
 
+fn change_limits(change: LimitChange) -> Command {
+    OwnCommand::ChangeLimits(change).into()
+}
+
 fn set_quota(prefix: &str, bytes_max: Option<u64>, keys_max: Option<u64>) -> Command {
-    change_limits(&LimitChange::SetQuota(PrefixQuota::new(bytes(prefix), bytes_max, keys_max)))
+    change_limits(LimitChange::SetQuota(PrefixQuota::new(bytes(prefix), bytes_max, keys_max)))
 }
 
 fn delete_quota(prefix: &str) -> Command {
-    change_limits(&LimitChange::DeleteQuota(bytes(prefix)))
+    change_limits(LimitChange::DeleteQuota(bytes(prefix)))
 }
 
 fn limit_user(name: &str) -> Command {
-    change_limits(&LimitChange::SetUserLimit(UserLimit::new(name, Some(5), None)))
+    change_limits(LimitChange::SetUserLimit(UserLimit::new(name, Some(5), None)))
 }
 
 /// Runs a single put directly, and any other operations as a transaction. Returns the prefix whose
@@ -109,7 +114,7 @@ fn the_proposers_count_is_updated_with_later_changes() {
             world.put(key, "1");
         }
         write(&mut world, &[op(delete("a2", ""))]).unwrap();
-        world.run(change_limits(&LimitChange::SetQuota(quota))).unwrap();
+        world.run(change_limits(LimitChange::SetQuota(quota))).unwrap();
         let stored = world.published().limits().list().quotas.remove(0);
         assert_eq!((stored.keys, stored.bytes - excess), recount(&live_keys(&world), b"a"));
         assert_eq!(stored.counted_at, 0);
@@ -140,7 +145,6 @@ fn a_refused_write_raises_no_alarm_and_counts_as_refused() {
     let applied = world.apply(Command { put: Some(put("a", "")), ..Command::default() });
     let verdict = applied.completions[0].result.clone().unwrap();
     assert!(matches!(verdict, Verdict::OverQuota(_)), "{verdict:?}");
-    assert_eq!(crate::Outcome::try_from(verdict), Err(Refusal::NoSpace));
     assert!(applied.proposals.is_empty() && applied.events.is_empty());
     assert_eq!(applied.stats.commands[crate::CommandKind::Put as usize], [1, 0]);
 }
@@ -152,10 +156,10 @@ fn limits_require_their_level_and_prevent_reopening_for_etcd() {
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
     world.raise_level(Level::LIMITS);
     assert_eq!(world.run(limit_user("ann")), Ok(Verdict::Done));
-    let open = reopen(&world.published().members, VERSION);
+    let open = ClusterTransition::Reopen(VERSION).command(&world.published().members);
     assert!(world.published().obstacles_to_reopen(VERSION).unwrap()[0].contains("limit delete"));
     assert_eq!(world.run(open.clone()), Err(Refusal::Unsupported));
-    world.run(change_limits(&LimitChange::DeleteUserLimit("ann".into()))).unwrap();
+    world.run(change_limits(LimitChange::DeleteUserLimit("ann".into()))).unwrap();
     assert_eq!(world.run(open), Ok(Verdict::Done));
     assert_eq!(world.published().forbids(&limit_user("ann")), Some(Forbidden::Limits));
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
@@ -164,14 +168,14 @@ fn limits_require_their_level_and_prevent_reopening_for_etcd() {
 #[test]
 fn the_number_and_the_names_of_limits_are_bounded() {
     let mut world = world();
-    assert_eq!(world.run(delete_quota("a")), Err(Refusal::KeyNotFound));
-    assert_eq!(world.run(limit_user("")), Err(Refusal::KeyLength));
+    assert_eq!(world.run(delete_quota("a")), Err(Refusal::LimitNotFound));
+    assert_eq!(world.run(limit_user("")), Err(Refusal::LimitOutOfBounds));
     let long = "a".repeat(NAME_BYTES_MAX + 1);
-    assert_eq!(world.run(set_quota(&long, None, None)), Err(Refusal::KeyLength));
+    assert_eq!(world.run(set_quota(&long, None, None)), Err(Refusal::LimitOutOfBounds));
     for number in 0..LIMITS_MAX {
         world.run(limit_user(&format!("{number}"))).unwrap();
     }
-    assert_eq!(world.run(limit_user("ann")), Err(Refusal::KeyLength));
+    assert_eq!(world.run(limit_user("ann")), Err(Refusal::LimitOutOfBounds));
     assert_eq!(world.run(limit_user("0")), Ok(Verdict::Done));
 }
 

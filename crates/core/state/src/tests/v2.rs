@@ -13,6 +13,7 @@ use units::Revision;
 use super::database::{dumped, loaded};
 use super::users::with_auth;
 use super::world::{CONFIG, World, bytes, op, txn_of};
+use crate::tests::world::v2_command;
 use crate::v2::{self, Code, Event, Method, Path, Rejection, Request, Scope};
 use crate::{Command, Config, Level, Machine, Refusal, StateExport, check, describe, read};
 
@@ -35,7 +36,7 @@ fn at_v2_level(config: Config) -> World {
 }
 
 fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
-    let outcome = world.run(v2::command(request)).expect("it is not refused");
+    let outcome = world.run(v2_command(request)).expect("it is not refused");
     let crate::Verdict::V2(response) = outcome else {
         panic!("a write has no answer: {outcome:?}")
     };
@@ -55,7 +56,7 @@ fn records(machine: &Machine) -> Vec<(Vec<u8>, Vec<u8>)> {
 #[test]
 fn a_v2_write_requires_its_level_and_is_invisible_to_v3() {
     let mut world = World::new();
-    let command = v2::command(&set("/k", "secret"));
+    let command = v2_command(&set("/k", "secret"));
     assert!(!describe::command(&command).contains("secret"));
     assert_eq!(world.run(command.clone()), Err(Refusal::Unsupported));
     world.raise_level(Level::V2);
@@ -76,7 +77,7 @@ fn a_v2_write_requires_its_level_and_is_invisible_to_v3() {
 #[test]
 fn a_range_in_a_transaction_cannot_carry_a_v2_request() {
     let mut world = at_v2_level(CONFIG);
-    let carrier = v2::command(&set("/k", "v")).range.expect("a range carries the request");
+    let carrier = v2_command(&set("/k", "v")).range.expect("a range carries the request");
     assert!(check::range(&carrier).is_err());
     // Even a transaction that skipped validation treats it as an ordinary v3 range.
     world.txn(txn_of([op(carrier)])).expect("it is applied");
@@ -86,10 +87,10 @@ fn a_range_in_a_transaction_cannot_carry_a_v2_request() {
 #[test]
 fn a_full_store_accepts_only_removals() {
     let mut world = at_v2_level(Config { quota_bytes: Some(10_000), ..CONFIG });
-    let applied = world.apply(v2::command(&set("/k", &"v".repeat(10_000))));
+    let applied = world.apply(v2_command(&set("/k", &"v".repeat(10_000))));
     assert_eq!(applied.completions[0].result, Err(Refusal::NoSpace));
     world.run(applied.proposals[0].clone()).expect("the alarm is raised");
-    assert_eq!(world.run(v2::command(&set("/other", ""))), Err(Refusal::NoSpace));
+    assert_eq!(world.run(v2_command(&set("/other", ""))), Err(Refusal::NoSpace));
     run(&mut world, &remove("/k")).expect("it exists");
     assert_eq!(world.published().v2_summary().bytes, 0);
 }
@@ -101,7 +102,7 @@ fn with_v3_auth_only_root_can_use_the_store_until_v2_auth_is_enabled() {
     enable.value = bytes("true");
     let as_user = |user: &str, request: &Request| {
         let header = RequestHeader { username: user.into(), ..RequestHeader::default() };
-        Command { header: Some(header), ..v2::command(request) }
+        Command { header: Some(header), ..v2_command(request) }
     };
     for user in ["", "ann"] {
         assert!(matches!(v2::permit(world.published(), user), Ok(Err(Refusal::Auth(_)))));
@@ -127,13 +128,13 @@ fn a_large_removal_survives_a_crash_after_any_chunk() {
     };
     for last in [remove("/0"), Request::sync(13)] {
         let mut uninterrupted = prepared();
-        uninterrupted.apply(v2::command(&last));
+        uninterrupted.apply(v2_command(&last));
         for lost in 0..4 {
             let world = prepared();
             let machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
             let mut world = World { machine, ..world };
             let before = world.disk.unsynced();
-            world.apply(v2::command(&last));
+            world.apply(v2_command(&last));
             let batches = world.disk.unsynced();
             assert!(batches >= before + 3, "the removal has pieces");
             let world = world.restart(batches - lost);

@@ -291,3 +291,7 @@ pub(super) fn member(id: u64, url: &str) -> Member {
         client_urls: Vec::new(),
     }
 }
+
+pub(super) fn v2_command(request: &crate::v2::Request) -> Command {
+    crate::OwnCommand::V2(request.clone()).into()
+}

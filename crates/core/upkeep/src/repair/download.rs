@@ -7,10 +7,8 @@
 //! next event, so `?` on an `Option` works like `.await`.
 
 use backend::Fault;
-use bytes::Bytes;
 use node::Marker;
 use tracing::info;
-use transport::CallError;
 use units::{NodeId, injected_bug};
 
 use super::step::{RepairAttempt, SentStep};
@@ -29,10 +27,6 @@ pub(super) struct CopyDownload {
     receive_task: TaskId,
     /// The request in flight to the sender, until it has sent everything.
     step: Option<SentStep>,
-    /// The task that stores the current chunk, if the sender responds with chunks.
-    store_task: Option<TaskId>,
-    /// Whether the sender has shown that it implements `Send`.
-    supports_send: bool,
     sender_error: Option<RepairError>,
 }
 
@@ -53,17 +47,7 @@ impl CopyDownload {
         let receive_task =
             io.run(Task::ReceiveCopy { from: sender, header: copy_header(attempt.id) });
         let step = Some(attempt.send(io, sender, RepairAction::Send));
-        let (store_task, supports_send, sender_error) = (None, false, None);
-        Self {
-            attempt,
-            sender,
-            majority_digest,
-            receive_task,
-            step,
-            store_task,
-            supports_send,
-            sender_error,
-        }
+        Self { attempt, sender, majority_digest, receive_task, step, sender_error: None }
     }
 
     /// Checks the digest that this member computed from the stored copy, and returns the copy's
@@ -105,38 +89,20 @@ impl CopyDownload {
         })
     }
 
-    /// Resends the request until the sender has sent everything or has failed. An older release
-    /// does not respond to `Send`, so this falls back to fetching the copy with `Chunk` requests.
+    /// Resends the request until the sender has sent everything or has failed.
     fn poll_sender(&mut self, io: &mut TaskIo) -> Option<()> {
-        let (attempt, sender) = (self.attempt, self.sender);
-        if self.store_task.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
-            self.step = Some(attempt.send(io, sender, RepairAction::Chunk));
-        }
         let step = self.step?;
-        let may_lack_send = step.action == RepairAction::Send && !self.supports_send;
-        let unsupported = TaskError::Call(CallError::NoAnswer).into();
-        self.step = match step.response(io)? {
+        self.sender_error = match step.response(io)? {
             Ok(PeerResponse::Pending(())) => {
-                self.supports_send = true;
-                Some(attempt.send(io, sender, step.action))
+                self.step = Some(self.attempt.send(io, self.sender, RepairAction::Send));
+                return None;
             }
-            Err(RepairError::Member(_, error)) if may_lack_send && *error == unsupported => {
-                Some(attempt.send(io, sender, RepairAction::Chunk))
-            }
-            Ok(PeerResponse::Chunk(chunk)) if !chunk.is_empty() => {
-                self.store_task = Some(io.run(Task::StoreChunk(chunk)));
-                None
-            }
-            final_response => {
-                if !matches!(final_response, Ok(PeerResponse::Done(()) | PeerResponse::Chunk(_))) {
-                    self.sender_error =
-                        Some(final_response.err().unwrap_or_else(|| step.unexpected_response()));
-                }
-                // An empty chunk marks the end, so `receiving` finishes even if data is missing.
-                io.run(Task::StoreChunk(Bytes::new()));
-                None
-            }
+            Ok(PeerResponse::Done(())) => None,
+            Ok(_) => Some(step.unexpected_response()),
+            Err(error) => Some(error),
         };
+        self.step = None;
+        io.run(Task::EndCopy);
         Some(())
     }
 }

@@ -62,7 +62,7 @@ impl CopyFetch {
             let next = match &mut self.phase {
                 FetchPhase::Preparing(broadcast) => {
                     for (id, response) in broadcast.wait(io)? {
-                        tally.record(id, check_response(id, RepairAction::Prepare, response));
+                        tally.record(id, check_response(id, response));
                     }
                     // No voter has a digest yet. `majority` is called only to fail early if too few
                     // voters participate.

@@ -37,7 +37,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The state machine of a member that fetches a copy before it starts. Its only effects are
-/// [`Effect::SetPeers`], and the tasks `Call`, `ReceiveCopy`, `StoreChunk` and `DiscardCopy`.
+/// [`Effect::SetPeers`], and the tasks `Call`, `ReceiveCopy`, `EndCopy` and `DiscardCopy`.
 pub struct OfflineRepair {
     io: TaskIo,
     retry_deadline: Time,

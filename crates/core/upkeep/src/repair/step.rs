@@ -4,7 +4,6 @@
 
 use alloc::boxed::Box;
 
-use transport::CallError;
 use units::NodeId;
 
 use crate::effect::{Task, TaskId};
@@ -60,7 +59,7 @@ impl SentStep {
     /// Takes the response, or returns `None` if it has not arrived. An error includes the peer's
     /// ID.
     pub(super) fn response(self, io: &mut TaskIo) -> Option<Result<PeerResponse, RepairError>> {
-        Some(check_response(self.to, self.action, io.response(self.task)?))
+        Some(check_response(self.to, io.response(self.task)?))
     }
 
     /// Returns the error for a response that does not match this step.
@@ -72,16 +71,11 @@ impl SentStep {
 /// Passes a successful response through, and turns any failure into an error with the peer's ID.
 pub(super) fn check_response(
     from: NodeId,
-    action: RepairAction,
     response: Result<PeerResponse, TaskError>,
 ) -> Result<PeerResponse, RepairError> {
-    let is_first_step =
-        matches!(action, RepairAction::ListVoters | RepairAction::Prepare | RepairAction::Begin);
     let error = match response {
         Ok(PeerResponse::RepairFailed(reason)) => RepairError::Refused(reason),
         Ok(response) => return Ok(response),
-        // A release that does not support repairs sends no response to the first step.
-        Err(TaskError::Call(CallError::NoAnswer)) if is_first_step => RepairError::Ignored,
         Err(error) => error.into(),
     };
     Err(RepairError::Member(from, Box::new(error)))

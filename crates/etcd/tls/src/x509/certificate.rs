@@ -170,10 +170,9 @@ impl Certificate {
     /// subject is empty.
     pub(crate) fn display_name(&self) -> String {
         let name = RdnSequence::from_der(&self.subject.der).map(|name| name.to_string());
-        name.ok().filter(|name| !name.is_empty()).unwrap_or_else(|| {
-            let serial: String = self.serial.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("serial {serial}")
-        })
+        name.ok()
+            .filter(|name| !name.is_empty())
+            .unwrap_or_else(|| format!("serial {}", base16ct::lower::encode_string(&self.serial)))
     }
 }
 

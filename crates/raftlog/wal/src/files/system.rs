@@ -28,12 +28,6 @@ pub enum FsyncMode {
     Skipped,
 }
 
-/// The former name of [`OsFiles`], which the custom server of release 0.1.4 uses.
-pub type System = OsFiles;
-
-/// The former name of [`FsyncMode`].
-pub type Syncs = FsyncMode;
-
 struct OsFile {
     file: LockableFile,
     syncs: FsyncMode,
@@ -106,13 +100,11 @@ impl Drop for OsFile {
 
 /// The maximum number of attempts at an interrupted `fallocate`. If a timer keeps sending signals,
 /// the call may never succeed.
-#[cfg(target_os = "linux")]
 const ALLOCATE_ATTEMPTS_MAX: usize = 8;
 
 /// Calls `allocate`, and retries if a signal interrupts it. Returns `false` if the file system does
 /// not support the call, or if every attempt is interrupted. The caller then extends the file
 /// without reserving space, as etcd does.
-#[cfg(target_os = "linux")]
 fn try_allocate(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<bool> {
     use nix::errno::Errno;
 
@@ -171,14 +163,11 @@ impl File for OsFile {
         if self.length()? >= len {
             return Ok(());
         }
-        #[cfg(target_os = "linux")]
-        {
-            use nix::fcntl::{FallocateFlags, fallocate};
+        use nix::fcntl::{FallocateFlags, fallocate};
 
-            let signed = i64::try_from(len).map_err(io::Error::other)?;
-            if try_allocate(|| fallocate(&*self.file, FallocateFlags::empty(), 0, signed))? {
-                return Ok(());
-            }
+        let signed = i64::try_from(len).map_err(io::Error::other)?;
+        if try_allocate(|| fallocate(&*self.file, FallocateFlags::empty(), 0, signed))? {
+            return Ok(());
         }
         self.set_length(len)
     }
@@ -192,5 +181,5 @@ impl File for OsFile {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use services::Caller;
 use state::admission::{AvailableSpace, ProposedWrite};
 use state::{Version, downgrade_to};
 use tonic::Status;
@@ -10,8 +11,7 @@ use tracing::warn;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// Handles the actions of the `Downgrade` RPC that etcd defines. `compat.rs` handles the ones that
-/// etcdd adds.
+/// Handles the `Downgrade` RPC.
 pub(crate) struct DowngradeService {
     pub(crate) shared: ApiContext,
 }
@@ -19,6 +19,7 @@ pub(crate) struct DowngradeService {
 impl DowngradeService {
     pub(crate) async fn downgrade(
         &self,
+        _caller: &Caller,
         request: DowngradeRequest,
     ) -> Result<DowngradeResponse, Status> {
         let action = DowngradeAction::try_from(request.action);

@@ -1,7 +1,7 @@
 //! The `etcdd.limits.v1.Limits` service, which lists and changes prefix quotas and per-user limits.
 
 use host::WriteError;
-use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX};
+use proto::limits::{LimitChange, NAME_BYTES_MAX};
 use proto::limitspb::{ChangeRequest, LimitsResponse, ListRequest};
 use services::Caller;
 use state::{Command, Refusal};
@@ -61,7 +61,7 @@ impl LimitsService {
             change = LimitChange::SetQuota(quota_with_usage.await?);
         }
         let header = self.shared.identify(caller).await?.header();
-        let command = Command { header, ..state::change_limits(&change) };
+        let command = Command { header, ..state::OwnCommand::ChangeLimits(change.clone()).into() };
         let failure = match self.shared.handle.write(command).await {
             Ok(_) => return Ok(()),
             Err(WriteError::Rejected(rejection)) => {
@@ -72,14 +72,9 @@ impl LimitsService {
         Err(match failure {
             host::Error::NotCapable => error::limits_need_upgrade(),
             // `Unsupported` normally maps to `unknown method`, from which the client would conclude
-            // that this member is too old.
+            // that this member runs etcd.
             host::Error::Refused(Refusal::Unsupported) => error::cluster_changed(),
-            // For limit commands, `KeyNotFound` means that the limit does not exist, and
-            // `KeyLength` that there are too many limits.
-            host::Error::Refused(Refusal::KeyNotFound) => limit_not_found(&change),
-            host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
-                "etcdd: a cluster can have up to {LIMITS_MAX} quotas, and as many limits of users"
-            )),
+            host::Error::Refused(Refusal::LimitNotFound) => limit_not_found(&change),
             other => error::from_write_error(&self.shared.handle, other),
         })
     }

@@ -120,7 +120,10 @@ impl Session for V2Session {
         query.suffix = suffix;
         query.scope = if request.is_recursive { Scope::Tree } else { Scope::Node };
         self.permissions.check(V2Access::Write, &query)?;
-        let command = Command { header: self.permissions.header(), ..state::v2::command(request) };
+        let command = Command {
+            header: self.permissions.header(),
+            ..state::OwnCommand::V2(request.clone()).into()
+        };
         match self.store.shared.propose_fairly(&self.caller, command).await? {
             Verdict::V2(result) => Ok((*result)?),
             _ => Err(error::response_dropped().into()),

@@ -3,7 +3,6 @@
 use axum::body::Body;
 use axum::http::{Method, Request};
 use http_body_util::BodyExt;
-use proto::MigrationAction::{self, Finish, Hash, Reopen};
 use proto::authpb::Permission;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{
@@ -12,7 +11,8 @@ use proto::etcdserverpb::{
     AuthenticateRequest, DowngradeRequest, HashKvRequest, MemberAddRequest, MemberRemoveRequest,
     MemberUpdateRequest,
 };
-use serde_json::{Value, json};
+use proto::migratepb::migrate_client::MigrateClient;
+use proto::migratepb::{FinishRequest, HashRequest, ReopenRequest, StatusRequest, StatusResponse};
 use services::{Caller, v2};
 use state::Level;
 use tonic::codegen::Service as _;
@@ -24,20 +24,25 @@ use crate::test_member::{MEMBER, TestMember, assert_refused, put, within};
 /// The command that error messages suggest when a mixed cluster rejects a request.
 const REMEDY: &str = "etcdctl migrate finish";
 
-/// Runs a migration action through the `Downgrade` RPC, whose `version` field contains the action's
-/// argument and its result.
-async fn migrate(
-    server: &TestMember,
-    action: MigrationAction,
-    argument: &str,
-) -> Result<String, Status> {
-    let request = DowngradeRequest { action: action.number(), version: argument.to_owned() };
-    Ok(server.maintenance().downgrade(request).await?.into_inner().version)
+async fn call_status(server: &TestMember) -> Result<StatusResponse, Status> {
+    Ok(MigrateClient::new(server.channel()).status(StatusRequest::default()).await?.into_inner())
 }
 
-async fn migrate_json(server: &TestMember, action: MigrationAction, argument: &str) -> Value {
-    let response = migrate(server, action, argument).await.expect("the call failed");
-    serde_json::from_str(&response).expect("invalid JSON")
+async fn call_finish(server: &TestMember) -> Result<(), Status> {
+    MigrateClient::new(server.channel()).finish(FinishRequest::default()).await.map(drop)
+}
+
+async fn call_reopen(server: &TestMember, version: &str) -> Result<String, Status> {
+    let mut request = ReopenRequest::default();
+    request.version = version.to_owned();
+    Ok(MigrateClient::new(server.channel()).reopen(request).await?.into_inner().version)
+}
+
+async fn call_hash(server: &TestMember, member: u64, revision: i64) -> Result<u32, Status> {
+    let mut request = HashRequest::default();
+    request.member_id = member;
+    request.revision = revision;
+    Ok(MigrateClient::new(server.channel()).hash(request).await?.into_inner().hash)
 }
 
 /// Starts a member of a mixed cluster that admits etcd 3.5.
@@ -48,7 +53,7 @@ async fn mixed_cluster() -> TestMember {
 /// Turns the member's cluster into a mixed cluster that etcd 3.5 can join.
 async fn reopen(server: TestMember) -> TestMember {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
-    assert_eq!(migrate(&server, Reopen, "3.5.33").await.expect("reopen failed"), "3.5");
+    assert_eq!(call_reopen(&server, "3.5.33").await.expect("reopen failed"), "3.5");
     server
 }
 
@@ -99,16 +104,17 @@ fn assert_failed_precondition<T: std::fmt::Debug>(response: Result<T, Status>, m
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mixed_cluster_reports_etcds_version_only_to_peers() {
     let server = mixed_cluster().await;
-    let members = json!([{ "id": MEMBER.0, "program": "etcdd" }]);
-    let status = migrate_json(&server, MigrationAction::Status, "").await;
-    assert_eq!(status, json!({ "open": "3.5", "members": members }));
+    let status = call_status(&server).await.expect("the call failed");
+    assert_eq!(status.open_for.as_deref(), Some("3.5"));
+    let members = Vec::from_iter(status.members.iter().map(|member| (member.id, member.name())));
+    assert_eq!(members, [(MEMBER.0, "etcdd".to_owned())]);
     let (_, body) = peer_request(&server, Method::GET, "/version", "").await;
     assert!(body.starts_with("{\"etcdserver\":\"3.5.0\",\"etcdcluster\":\"3.5.0\""), "{body}");
     let request = Request::get("/version").body(Body::empty()).expect("invalid request");
     assert!(server.http_request(request).await.1.starts_with("{\"etcdserver\":\"3.7.5\""));
 
-    migrate(&server, Finish, "").await.expect("no member runs etcd");
-    assert!(migrate_json(&server, MigrationAction::Status, "").await["open"].is_null());
+    call_finish(&server).await.expect("no member runs etcd");
+    assert_eq!(call_status(&server).await.expect("the call failed").open_for, None);
     let (_, body) = peer_request(&server, Method::GET, "/version", "").await;
     assert!(body.starts_with("{\"etcdserver\":\"3.7.5\""), "{body}");
     let promotion = peer_request(&server, Method::POST, "/members/promote/5", "").await;
@@ -116,19 +122,19 @@ async fn a_mixed_cluster_reports_etcds_version_only_to_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migration_actions_return_hashes_and_reject_invalid_arguments() {
+async fn migration_calls_return_hashes_and_reject_invalid_arguments() {
     let server = TestMember::new().await;
     server.kv().put(put("k", "v")).await.expect("put failed");
     let local_hash = server.maintenance().hash_kv(HashKvRequest { revision: 2 }).await;
-    let hashed = migrate_json(&server, Hash, &format!("{} 2", MEMBER.0)).await;
-    assert_eq!(hashed["hash"], local_hash.expect("the revision exists").into_inner().hash);
-    let unknown = migrate(&server, Hash, "5 2").await;
+    let hash = call_hash(&server, MEMBER.0, 2).await.expect("the call failed");
+    assert_eq!(hash, local_hash.expect("the revision exists").into_inner().hash);
+    let unknown = call_hash(&server, 5, 2).await;
     assert_refused(unknown, Code::NotFound, "etcdserver: member not found");
-    for (action, argument) in [(Hash, "5"), (Reopen, "x"), (Reopen, "3.99999")] {
-        let status = migrate(&server, action, argument).await.expect_err("invalid argument");
+    for argument in ["x", "3.99999"] {
+        let status = call_reopen(&server, argument).await.expect_err("invalid argument");
         assert_eq!(status.code(), Code::InvalidArgument, "{argument}");
     }
-    assert_failed_precondition(migrate(&server, Reopen, "3.3").await, "3.");
+    assert_failed_precondition(call_reopen(&server, "3.3").await, "3.");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +158,7 @@ async fn a_mixed_cluster_rejects_commands_that_etcd_would_apply_differently() {
         server.auth().auth_enable(AuthEnableRequest {}).await,
         "upgrade it to 3.5.30",
     );
-    assert_failed_precondition(migrate(&server, Finish, "").await, "runs etcd");
+    assert_failed_precondition(call_finish(&server).await, "runs etcd");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,7 +184,7 @@ async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
     assert_eq!(promote(MEMBER.0, &token).await, (412, voter.to_owned()));
     assert_eq!(peer_request(&server, Method::GET, "/members/promote/5", &token).await.0, 405);
     assert_eq!(peer_request(&server, Method::POST, "/members/promote/x", &token).await.0, 404);
-    let status = migrate(&server, Finish, "").await.expect_err("finishing requires root");
+    let status = call_finish(&server).await.expect_err("finishing requires root");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }
 
@@ -221,7 +227,7 @@ async fn a_mixed_cluster_rejects_a_grant_that_is_order_dependent_in_etcd() {
     server.auth().role_revoke_permission(revoke).await.expect("revoke failed");
     grant(Type::Read, 'g', "z").await.expect("the conflicting permission is revoked");
     assert_failed_precondition(grant(Type::Read, 'g', "").await, REMEDY);
-    migrate(&server, Finish, "").await.expect("no member runs etcd");
+    call_finish(&server).await.expect("no member runs etcd");
     grant(Type::Read, 'g', "").await.expect("an etcdd-only cluster should accept the grant");
 }
 
@@ -236,8 +242,7 @@ async fn a_learner_refuses_a_downgrade_before_it_checks_the_caller() {
     let message = "etcdserver: rpc not supported for learner";
     let downgrade = DowngradeRequest { action: 0, version: "3.6".to_owned() };
     assert_failed_precondition(learner.maintenance().downgrade(downgrade).await, message);
-    assert_failed_precondition(migrate(&learner, Finish, "").await, message);
-    let status =
-        migrate(&learner, MigrationAction::Status, "").await.expect_err("root is required");
+    assert_failed_precondition(call_finish(&learner).await, message);
+    let status = call_status(&learner).await.expect_err("root is required");
     assert_eq!(status.message(), "etcdserver: user name is empty");
 }

@@ -45,7 +45,6 @@ impl CurrentSchedule {
 
     /// Removes the temporary files of an interrupted backup, because the member may need that disk
     /// space to catch up with the leader. Only the first call has an effect.
-    #[doc(hidden)]
     pub async fn clean_up(self, pilot: Pilot) {
         self.cleanup.get_or_init(|| remove_scratch(&pilot)).await;
     }

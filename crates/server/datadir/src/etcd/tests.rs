@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use raftlog::{Identity, Opened};
+use state::open::ClusterTransition;
 use state::open::V2Request;
 use state::{Command, CommonVersion, Level, Member, MemberChange, Members, Published};
 use tempfile::TempDir;
@@ -65,7 +66,7 @@ fn v2(method: &str, path: &'static str, value: &'static str) -> Bytes {
 /// etcdd-only.
 fn migrate_finish(ids: &[u64]) -> Bytes {
     let current = ids.iter().map(|id| (NodeId(*id), member(*id))).collect();
-    state::encode(&state::open::finish(&Members { current, ..Members::default() }))
+    state::encode(&ClusterTransition::Finish.command(&Members { current, ..Members::default() }))
 }
 
 fn enable_auth() -> Vec<Bytes> {

@@ -99,7 +99,7 @@ impl V2Replay {
             )));
         }
         self.index += written.events;
-        Ok((written.events > 0).then(|| state::v2::command(&request)))
+        Ok((written.events > 0).then(|| state::OwnCommand::V2(request).into()))
     }
 
     /// Tracks an entry that changes the membership, the cluster version or a member's attributes.

@@ -62,13 +62,6 @@ pub trait EnginePart: Send + Sync {
 
     /// Returns whether the engine's data survives a restart of the process.
     fn is_durable(&self) -> bool {
-        #[expect(deprecated, reason = "an implementation may override only the older method")]
-        self.keeps()
-    }
-
-    /// The older name of [`is_durable`](Self::is_durable), which calls this method by default.
-    #[deprecated(since = "0.1.5", note = "use `is_durable`")]
-    fn keeps(&self) -> bool {
         true
     }
 }
@@ -222,7 +215,7 @@ mod memory {
             false
         }
 
-        fn keeps(&self) -> bool {
+        fn is_durable(&self) -> bool {
             false
         }
     }

@@ -49,7 +49,6 @@ pub trait LogPart: Send + Sync {
     /// # Errors
     ///
     /// Same as [`open`](Self::open).
-    #[doc(hidden)]
     fn open_for_engine(
         &self,
         site: &LogSite<'_>,
@@ -70,13 +69,6 @@ pub trait LogPart: Send + Sync {
 
     /// Returns whether the log survives a restart of the process.
     fn is_durable(&self) -> bool {
-        #[expect(deprecated, reason = "an implementation may override only the older method")]
-        self.keeps()
-    }
-
-    /// The older name of [`is_durable`](Self::is_durable), which calls this method by default.
-    #[deprecated(since = "0.1.5", note = "use `is_durable`")]
-    fn keeps(&self) -> bool {
         true
     }
 }
@@ -276,7 +268,7 @@ mod memory {
             Err(Fault::Foreign { directory, what })
         }
 
-        fn keeps(&self) -> bool {
+        fn is_durable(&self) -> bool {
             false
         }
     }

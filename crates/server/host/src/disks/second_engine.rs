@@ -146,10 +146,10 @@ impl SecondEngine {
         Ok(())
     }
 
-    /// Executes [`upkeep::Task::StoreChunk`]: passes a chunk to the thread that stores the copy.
-    pub(crate) async fn store_chunk(&self, chunk: Bytes) -> Result<(), TaskError> {
+    /// Executes [`upkeep::Task::EndCopy`]: passes the end marker to the thread that stores the copy.
+    pub(crate) async fn end_copy(&self) -> Result<(), TaskError> {
         let chunks = self.chunk_sender(|_| true).ok_or(TaskError::NotArrived)?;
-        chunks.send(chunk).await.map_err(|_| TaskError::NotArrived)
+        chunks.send(Bytes::new()).await.map_err(|_| TaskError::NotArrived)
     }
 
     /// Applies the member's log to the copy, up to `target`. A [`Marker`] is a log position with
@@ -191,8 +191,8 @@ impl SecondEngine {
     /// Stops receiving the copy, and closes its engine. Returns the engine's location, or `None` if
     /// no copy was requested.
     pub(crate) async fn close(&self) -> Result<Option<Scratch>, TaskError> {
-        // Send the end marker. An error means that the transfer has already ended.
-        drop(self.store_chunk(Bytes::new()).await);
+        // An error means that the transfer has already ended.
+        drop(self.end_copy().await);
         let mut copy = Arc::clone(&self.copy).lock_owned().await;
         let Some(ExpectedCopy { scratch, .. }) = self.expected.lock().take() else {
             return Ok(None);

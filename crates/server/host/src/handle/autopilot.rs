@@ -13,7 +13,7 @@ use proto::autopilotpb::Registry;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use raftlog::ReadError;
-use state::{Command, Level, Member, Members, Refusal};
+use state::{Command, Level, Member, Members, OwnCommand, Refusal};
 use tokio::sync::watch;
 use tracing::warn;
 use units::{Index, NodeId};
@@ -28,7 +28,6 @@ use crate::error::Error;
 /// change has won, so this many machines can join at the same moment.
 const ATTEMPTS_MAX: usize = 32;
 
-#[doc(hidden)]
 impl Handle {
     /// Updates the registry with a compare-and-swap. `change` edits the latest registry, and the
     /// result is stored unless `change` fails or changes nothing. If a concurrent update wins,
@@ -50,9 +49,8 @@ impl Handle {
             if level < Level::REGISTRY {
                 return Err(Error::NotCapable);
             }
-            match self.execute(state::set_registry(updated)).await {
-                // For this command, `Compacted` means that another update was applied first. Retry.
-                Err(Error::Refused(Refusal::Compacted)) => {}
+            match self.execute(OwnCommand::SetRegistry(Box::new(updated)).into()).await {
+                Err(Error::Refused(Refusal::RegistryChanged)) => {}
                 result => return result.map(|_| change_result),
             }
         }

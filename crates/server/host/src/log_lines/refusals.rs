@@ -8,14 +8,15 @@ use tracing::warn;
 use units::{Entry, EntryKind};
 
 /// Logs each refused command in a batch of entries. `took` is the time for the whole batch. As in
-/// etcd, "revision already compacted" is not logged.
+/// etcd, "revision already compacted" is not logged. Neither is a conflict in the registry, which is
+/// retried.
 pub(crate) fn log(entries: &[Entry], applied: &AppliedBatch, took: Duration) {
     for completion in &applied.completions {
         let Err(refusal) = completion.result else { continue };
         let entry = entries.binary_search_by_key(&completion.index, |entry| entry.index);
         let entry = entry.ok().map(|position| &entries[position]);
         if let Some(entry) = entry.filter(|entry| entry.kind == EntryKind::Normal)
-            && refusal != Refusal::Compacted
+            && !matches!(refusal, Refusal::Compacted | Refusal::RegistryChanged)
         {
             let command = state::decode(entry.data.clone()).ok();
             // etcd also sends reads of users and roles through the log, but only the member that

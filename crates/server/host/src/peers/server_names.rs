@@ -67,8 +67,7 @@ impl PeerNetwork {
                 return Some(ETCDD.to_owned());
             }
             Err(CallError::TimedOut) => return None,
-            // Neither etcd nor older releases of etcdd support the status request, so fall back to
-            // a version request.
+            // etcd does not support the status request, so fall back to a version request.
             _ => {}
         }
         // The transport keeps a peer's last known release even while the peer is down, so first

@@ -33,10 +33,6 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
 
-/// Older releases request a lease's keys from the leader. They support command levels only up to
-/// this one, so at higher levels no member sends that request, and it is rejected.
-const LEASE_KEYS_LEVEL_MAX: Level = Level(4);
-
 /// Serves peer RPCs. It handles forwarded client requests and queries about this member's status
 /// itself, and passes all others to `upkeep`.
 pub(crate) struct PeerRpcService {
@@ -141,7 +137,8 @@ impl PeerRpcService {
         &self,
         LeaseTtlQuery { id, keys }: LeaseTtlQuery,
     ) -> Result<PeerResponse, Error> {
-        if keys && self.latest.published().level > LEASE_KEYS_LEVEL_MAX {
+        // Only etcd asks for the keys, and the caller might not be a member.
+        if keys && self.latest.published().level > Level::FIRST {
             return Err(Error::NotCapable);
         }
         let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hosting::unix_ms;
 use node::ProposalPriority;
-use state::Published;
-use state::v2::{Request, command};
+use state::v2::Request;
+use state::{OwnCommand, Published};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(requests: Arc<LocalRequests>, reads: Arc<BlockingReads>)
         {
             continue;
         }
-        let sync_command = command(&Request::sync(now_ns));
+        let sync_command = OwnCommand::V2(Request::sync(now_ns)).into();
         let propose_error = requests
             .propose(sync_command, ProposalPriority::Urgent, AllowedLeader::AnyLeader)
             .await

@@ -7,10 +7,9 @@ use budget::{Grant, Memory};
 use machine_etcd::MachineRequest;
 use pipeline::{OwnerQueue, StateWork};
 use tokio::sync::mpsc;
-use watch::{Create, Event, LazyResponse, Response, StreamId, StreamItem, WatchId};
+use watch::{Create, Event, StreamId, StreamItem, WatchId};
 
 use super::LocalRequests;
-use crate::disks::BlockingReads;
 use crate::error::Error;
 use crate::monitoring::Metrics;
 use crate::queues::WorkQueues;
@@ -31,14 +30,10 @@ const UNREPORTED_BYTES_MAX: usize = 24 << 10;
 pub struct WatchStream {
     queues: Arc<WorkQueues>,
     metrics: Arc<Metrics>,
-    reads: Arc<BlockingReads>,
     id: StreamId,
     responses: mpsc::UnboundedReceiver<QueuedResponse>,
     /// The memory charged for the response that the caller is sending.
     sending_grant: Option<Arc<Grant>>,
-    /// The response whose events `next` is loading from the engine. It is stored here so that
-    /// `next` is cancel safe.
-    loading: Option<LazyResponse>,
     /// The sizes of the responses that the client has dequeued, but that the hub still counts as
     /// unread.
     unreported_costs: Vec<usize>,
@@ -46,11 +41,7 @@ pub struct WatchStream {
 
 impl WatchStream {
     /// Opens a stream without watchers.
-    pub(crate) fn open(
-        requests: &LocalRequests,
-        reads: Arc<BlockingReads>,
-        memory: &Memory,
-    ) -> Result<Self, Error> {
+    pub(crate) fn open(requests: &LocalRequests, memory: &Memory) -> Result<Self, Error> {
         let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
         let id = StreamId(requests.ids.next_id());
         let responses = queues.streams.open(id, memory);
@@ -63,11 +54,9 @@ impl WatchStream {
         let stream = Self {
             queues,
             metrics,
-            reads,
             id,
             responses,
             sending_grant: None,
-            loading: None,
             unreported_costs: Vec::new(),
         };
         stream.update_limit();
@@ -103,7 +92,7 @@ impl WatchStream {
         self.send_event(Event::Progress { stream: self.id })
     }
 
-    /// Requests a [receipt](LazyResponse::is_receipt), a response that confirms that all earlier
+    /// Requests a [receipt](StreamItem::Receipt), a response that confirms that all earlier
     /// requests were handled. A caller that waits for receipts gets backpressure. That keeps it
     /// from filling the state machine's queue, which all streams share with the committed entries.
     ///
@@ -114,7 +103,7 @@ impl WatchStream {
         self.send_event(Event::Receipt { stream: self.id })
     }
 
-    /// Requests a [resume point](LazyResponse::is_resume_point): a revision after which all of the
+    /// Requests a [resume point](StreamItem::ResumePoint): a revision after which all of the
     /// stream's watchers can resume on another member without missing an event.
     ///
     /// # Errors
@@ -133,32 +122,7 @@ impl WatchStream {
         self.send_event(Event::ResumePointsAfterCompactions { stream: self.id })
     }
 
-    /// Returns the next response, with all its events in memory. Returns `None` if the member has
-    /// stopped, or if the events of a large revision were compacted before this call.
-    pub async fn next(&mut self) -> Option<Response> {
-        let lazy = self.next_lazy().await?;
-        if lazy.stored.is_none() {
-            return Some(lazy.response);
-        }
-        self.loading = Some(lazy.clone());
-        let load = self.reads.read_for_watchers(move |published| lazy.load(&published.snapshot));
-        // An error means that the member has stopped.
-        let response = load.await.ok()??;
-        self.loading = None;
-        Some(response)
-    }
-
-    /// Like [`next`](Self::next), but does not load the events of a large revision. They stay in
-    /// the storage engine, and the caller reads them from there.
-    pub async fn next_lazy(&mut self) -> Option<LazyResponse> {
-        if self.loading.is_some() {
-            return self.loading.take();
-        }
-        self.recv().await.map(LazyResponse::from)
-    }
-
     /// Returns the next item, or `None` if the member has stopped. This is cancel safe.
-    #[doc(hidden)]
     pub async fn recv(&mut self) -> Option<StreamItem> {
         drop(self.sending_grant.take());
         let QueuedResponse { item, grant } = self.responses.recv().await?;

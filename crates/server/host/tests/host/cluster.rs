@@ -8,7 +8,7 @@ use std::sync::Arc;
 use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use host::testing::{HEARTBEAT, MockTransportState, config};
-use host::{Config, Error, Handle, Inbox, MemberComponents, SpaceMonitor, found, start};
+use host::{Config, Error, Handle, Inbox, MemberComponents, SpaceMonitor, bootstrap, start};
 use raftlog::Identity;
 use raftlog::memory::Disk;
 use state::{Command, Level, Member, Published, Verdict};
@@ -73,7 +73,7 @@ impl TestCluster {
             let log = Disk::new();
             let mut opened =
                 log.create(Identity { node: id, cluster: CLUSTER }).expect("it is new");
-            found(&mut opened, &members).expect("the disk is sound");
+            bootstrap(&mut opened, &members).expect("the disk is sound");
             drop(opened);
             cluster.add_slot(id, log);
         }
@@ -113,7 +113,7 @@ impl TestCluster {
         self.slots.get_mut(&id).expect("it has a seat").running = Some(handle);
     }
 
-    pub(crate) fn try_start(&self, id: NodeId) -> Result<Handle, host::Ending> {
+    pub(crate) fn try_start(&self, id: NodeId) -> Result<Handle, host::StopReason> {
         let slot = &self.slots[&id];
         let backend = MemBackend::open(&slot.engine).expect("no other member uses the disk");
         let backend = StallingBackend { backend, stall: slot.stall.clone() };
@@ -135,7 +135,7 @@ impl TestCluster {
         let peers = peers.map(|peer| Peer { id: *peer, urls: urls(*peer) }).collect();
         let mut config = config(id, slot.snapshots());
         (self.adjust)(&mut config);
-        start(components, config, peers).map_err(Into::into)
+        start(components, config, peers)
     }
 
     /// Kills a member as if its machine had lost power: all unsynced data is lost.

@@ -2,7 +2,7 @@
 //! long that no test reaches them.
 
 use host::testing::ELECTION_TIMEOUT;
-use host::{Cause, Config, Error, Handle, Inline, Keys};
+use host::{Config, Error, Handle, Inline, LeaseKeys, TimeoutCause};
 use state::Verdict;
 use tokio::time::timeout;
 use units::NodeId;
@@ -61,7 +61,7 @@ async fn requests_survive_a_partition_of_the_leader_and_are_applied_once() {
         write_read_and_renew(cluster.member(followers[0]), "follower").await;
         cluster.network.mend();
     };
-    let ttl = deposed.time_to_live(LEASE, Keys::Omitted);
+    let ttl = deposed.time_to_live(LEASE, LeaseKeys::Omitted);
     let all = async { tokio::join!(write_read_and_renew(deposed, "leader"), ttl, at_follower) };
     let ((), ttl, ()) = within("all answers", all).await;
     assert_eq!(ttl.map(|ttl| ttl.map(|ttl| ttl.ttl_s)), Ok(Some(TTL_S)));
@@ -87,7 +87,7 @@ async fn keep_alives_that_a_stalled_leader_cannot_serve_go_to_its_successor() {
     write(follower, "a", "1").await;
     until_status(stuck, "an entry that is not applied", |commit, applied| commit > applied).await;
     let transfer = async {
-        while stuck.transfer(followers[1]).await == Err(Error::TimedOut(Cause::Transfer)) {}
+        while stuck.transfer(followers[1]).await == Err(Error::TimedOut(TimeoutCause::Transfer)) {}
     };
     let all = async { tokio::join!(stuck.keep_alive(LEASE), follower.keep_alive(LEASE), transfer) };
     let (at_leader, via_follower, ()) = within("both renewals", all).await;

@@ -7,7 +7,7 @@ use std::task::{Context, Waker};
 use backend::{Fault, MemBackend, Table};
 use bytes::Bytes;
 use consensus::{Body, Message as RaftMessage};
-use host::{Ending, Error, StopReason};
+use host::{Error, StopReason};
 use node::Intake;
 use prost::Message;
 use state::Published;
@@ -70,7 +70,7 @@ async fn a_member_whose_engine_is_behind_its_trimmed_log_does_not_start() {
     cluster.stop(one).await;
     cluster.slots.get_mut(&one).expect("it has a seat").engine = backend::MemDisk::new();
     let refused = cluster.try_start(one).err();
-    assert!(matches!(refused, Some(Ending::Apart(_))), "{refused:?}");
+    assert!(matches!(refused, Some(StopReason::LogAndEngineMismatch(_))), "{refused:?}");
 }
 
 /// The engine and the log can be reopened immediately, even if the member has failed, and even
@@ -84,9 +84,9 @@ async fn a_stopped_member_releases_its_engine_and_log() {
         assert_eq!(old_handle.glance(read_engine), Ok(()));
         let mut possible = vec![format!("{round}")];
         write(&old_handle, "a", &possible[0]).await;
-        let mut expected = Ending::Asked;
+        let mut expected = StopReason::Requested;
         if round % 2 == 1 {
-            expected = Ending::Engine(fault.clone());
+            expected = StopReason::Engine(fault.clone());
             cluster.slots[&one].engine.fail(fault.clone());
             assert!(within("an answer", old_handle.execute(put("a", "no"))).await.is_err());
             // The log may contain this put, because only the engine fails. It may also lack it,

@@ -1,6 +1,6 @@
 //! Tests which requests a member with a full disk refuses, and which it still serves.
 
-use host::{Cause, Error, Handle};
+use host::{Error, Handle, TimeoutCause};
 use state::{Command, Refusal, Verdict};
 use tokio::task::yield_now;
 use units::NodeId;
@@ -121,7 +121,7 @@ async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
     slot.engine.fill();
 
     let (value, mut written) = ("x".repeat(100_000), 0);
-    while follower.linearize().await != Err(Error::TimedOut(Cause::Applying)) {
+    while follower.linearize().await != Err(Error::TimedOut(TimeoutCause::Applying)) {
         assert!(written < 16 << 20, "the follower has accepted more than its disk can hold");
         write(cluster.member(leader), "large", &value).await;
         written += value.len();

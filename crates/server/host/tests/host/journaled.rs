@@ -9,8 +9,8 @@ use backend::{MemBackend, MemDisk};
 use consensus_journal::JournalConsensus;
 use host::testing::config;
 use host::{
-    Ending, Error, Handle, Inbox, JournalingConfig, MemberComponents, MemberResources,
-    SpaceMonitor, StopReason, start_journaled,
+    Error, Handle, Inbox, JournalingConfig, MemberComponents, MemberResources, SpaceMonitor,
+    StopReason, start_journaled,
 };
 use journal::{FaultKind, Head, Journal, Mishap, Shared};
 use metrics::Page;
@@ -110,7 +110,7 @@ impl StartedMember {
     }
 
     async fn stop(self) {
-        assert_eq!(within("a stop", self.handle.stop()).await, Ending::Asked);
+        assert_eq!(within("a stop", self.handle.stop()).await, StopReason::Requested);
     }
 
     async fn metrics(&self) -> String {
@@ -213,8 +213,8 @@ async fn a_member_stops_when_the_journal_loses_writes_and_keeps_them() {
     let saved = cluster.journal.save();
     write(&one.handle, "lost", "1").await;
     cluster.journal.restore(saved);
-    let reason = Ending::from(within("its end", one.handle.stopped()).await);
-    assert!(reason.is_journal_loss(), "{reason}");
+    let reason = within("its end", one.handle.stopped()).await;
+    assert!(matches!(reason, StopReason::JournalLoss(_)), "{reason}");
     assert!(reason.to_string().contains("database has lost acknowledged entries"), "{reason}");
     assert_eq!(within("a stop", one.handle.stop()).await, reason);
     one.engine.crash(0);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use host::{Cause, Error, Handle, Inline, Keys};
+use host::{Error, Handle, Inline, LeaseKeys, TimeoutCause};
 use node::LAG_MAX;
 use state::{Command, Level, Published, Refusal, TABLES, Verdict};
 use tokio::task::JoinSet;
@@ -57,7 +57,10 @@ async fn an_expired_lease_deletes_its_keys_even_after_a_leader_change() {
             assert_eq!(read_local(member, "leased"), None);
         }
         let leader = cluster.member(cluster.leader().await);
-        assert_eq!(retry_on_timeout(|| leader.time_to_live(LEASE, Keys::Named)).await, Ok(None));
+        assert_eq!(
+            retry_on_timeout(|| leader.time_to_live(LEASE, LeaseKeys::Named)).await,
+            Ok(None)
+        );
     }
     cluster.assert_equal().await;
 }
@@ -69,11 +72,12 @@ async fn any_member_renews_a_lease() {
     for (_, member) in cluster.running() {
         assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
         assert_eq!(retry_on_timeout(|| member.keep_alive(LeaseId(5))).await, Ok(None));
-        let ttl = retry_on_timeout(|| member.time_to_live(LEASE, Keys::Named)).await;
+        let ttl = retry_on_timeout(|| member.time_to_live(LEASE, LeaseKeys::Named)).await;
         let ttl = ttl.expect("there is a leader").expect("there is the lease");
         assert!(ttl.ttl_s == TTL_S && (TTL_S / 2..=TTL_S).contains(&ttl.remaining_s));
         assert_eq!(ttl.keys, ["leased"]);
-        let unknown = retry_on_timeout(|| member.time_to_live(LeaseId(5), Keys::Omitted)).await;
+        let unknown =
+            retry_on_timeout(|| member.time_to_live(LeaseId(5), LeaseKeys::Omitted)).await;
         assert_eq!(unknown, Ok(None));
         until(member, "the lease", |state| value_in(state, "leased").is_some()).await;
         assert_eq!(within("an answer", member.leases()).await, Ok(vec![LEASE]));
@@ -96,7 +100,7 @@ async fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
 /// Returns the lease's remaining TTL, as the leader reports it.
 async fn remaining_s(cluster: &TestCluster) -> i64 {
     let leader = cluster.member(cluster.leader().await);
-    let ttl = retry_on_timeout(|| leader.time_to_live(LEASE, Keys::Omitted)).await;
+    let ttl = retry_on_timeout(|| leader.time_to_live(LEASE, LeaseKeys::Omitted)).await;
     ttl.expect("there is a leader").expect("there is the lease").remaining_s
 }
 
@@ -248,7 +252,7 @@ async fn a_renewal_can_wait_for_committed_entries() {
     let puts = spawn_puts(member, 1);
     until_behind(member, 1).await;
     let renewed = within("an answer", member.keep_alive(LEASE)).await;
-    assert_eq!(renewed, Err(Error::TimedOut(Cause::Applying)));
+    assert_eq!(renewed, Err(Error::TimedOut(TimeoutCause::Applying)));
     stall.end();
     within("the put", puts.join_all()).await;
     assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));

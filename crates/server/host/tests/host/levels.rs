@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use backend::{Backend, Batch, MemBackend};
-use host::{Ending, Error, Handle, UpgradeAction};
+use host::{Error, Handle, StopReason, UpgradeAction};
 use proto::etcdserverpb::{DowngradeVersionTestRequest, LeaseGrantRequest};
 use state::{Command, Level, Published, TABLES, Verdict, Version, downgrade_to};
 use units::LeaseId;
@@ -55,7 +55,7 @@ async fn new_commands_are_accepted_once_all_members_support_them() {
     cluster.stop(older).await;
     cluster.adjust(|config| config.state.level = Level::FIRST);
     let reason = cluster.try_start(older).map(|_| ()).expect_err("it is too old");
-    assert!(matches!(&reason, Ending::Unfit(why) if why.contains("too old")), "{reason}");
+    assert!(matches!(&reason, StopReason::Unfit(why) if why.contains("too old")), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use consensus::Role;
-use host::{Ending, Error, Handle, StopReason};
+use host::{Error, Handle, StopReason};
 use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
@@ -142,7 +142,7 @@ async fn a_removed_leader_stops_and_another_one_is_elected() {
     change(&cluster, leader, MemberChange::Remove { id: leader }).await;
     assert_eq!(within("its end", cluster.member(leader).stopped()).await, StopReason::Removed);
     cluster.kill(leader);
-    assert!(matches!(cluster.try_start(leader), Err(Ending::Removed)), "it cannot come back");
+    assert!(matches!(cluster.try_start(leader), Err(StopReason::Removed)), "it cannot come back");
     write(cluster.member(cluster.other_than(leader)), "a", "1").await;
     cluster.assert_equal().await;
 }

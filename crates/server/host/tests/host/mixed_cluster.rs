@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use consensus::Body;
-use host::{Config, Ending, Error, Handle, OpenEngine, Scratch};
+use host::{Config, Error, Handle, OpenEngine, Scratch, StopReason};
 use node::{Intake, frame};
 use prost::Message;
 use proto::etcdserverpb::AlarmType;
@@ -109,7 +109,7 @@ async fn a_mixed_cluster_logs_only_commands_that_etcd_supports() {
 
     cluster.transports.lacks_etcd_protocol.store(true, Ordering::Relaxed);
     let reason = cluster.try_start(id).err();
-    assert!(matches!(&reason, Some(Ending::Unfit(message)) if message.contains("transport-etcd")));
+    assert!(matches!(&reason, Some(StopReason::NoTransportForEtcd)));
     cluster.transports.lacks_etcd_protocol.store(false, Ordering::Relaxed);
     cluster.start(id);
     cluster.leader().await;

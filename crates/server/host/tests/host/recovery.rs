@@ -1,6 +1,6 @@
 //! Tests `--force-new-cluster`, from each state in which a crash can leave the member's log.
 
-use host::Ending;
+use host::StopReason;
 use recovery::ForkCause;
 use state::{Member, MemberChange};
 use units::{Entry, EntryKind, HardState, Index, NodeId};
@@ -92,7 +92,7 @@ async fn a_learner_becomes_the_voter_if_it_has_data() {
     cluster.adjust(|config| config.force_new_cluster = true);
     let reason = cluster.try_start(id).map(|_| ()).expect_err("it has no data");
     assert!(
-        matches!(&reason, Ending::Unfit(message) if message.contains("has not received")),
+        matches!(&reason, StopReason::Unfit(message) if message.contains("has not received")),
         "{reason}"
     );
     cluster.kill(id);

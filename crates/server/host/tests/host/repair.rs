@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use backend::{MemBackend, MemDisk};
-use host::{Config, OpenEngine, Scratch, Unrepaired};
+use host::{Config, OpenEngine, Scratch};
 use tokio::sync::Notify;
 
 use crate::cluster::{TestCluster, within, write};
@@ -60,7 +60,6 @@ async fn a_member_without_a_second_engine_refuses_its_repair() {
     // There is no other voter, so a repair that had started would fail with a different error.
     let cluster = TestCluster::with_config(1, |_| {});
     let id = cluster.leader().await;
-    #[expect(deprecated, reason = "the released method must keep working")]
-    let Unrepaired(message) = cluster.member(id).repair(id).await.unwrap_err();
+    let message = cluster.member(id).repair_member(id).await.unwrap_err().to_string();
     assert!(message.ends_with(&host::Error::NotCapable.to_string()), "{message}");
 }

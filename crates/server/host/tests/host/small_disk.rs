@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use host::{DataDisk, Room};
+use host::{DataDisk, DiskSpace};
 
 /// The disk's size. It is small, so that the reserve, an eighth of it, is created quickly. The rest
 /// holds two copies of everything that a test writes between two checks.
@@ -29,7 +29,7 @@ impl SmallDisk {
         let measure = move || {
             let reserved = fs::metadata(&reserve).map_or(0, |file| file.len());
             let used = reserved + used_bytes.load(Ordering::Relaxed);
-            Ok(Room { free: TOTAL_BYTES.saturating_sub(used), total: TOTAL_BYTES })
+            Ok(DiskSpace { free: TOTAL_BYTES.saturating_sub(used), total: TOTAL_BYTES })
         };
         DataDisk { reserve: self.reserve.clone(), measure: Box::new(measure) }
     }

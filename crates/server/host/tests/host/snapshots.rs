@@ -1,7 +1,7 @@
 //! Tests members that are so far behind that they need a snapshot.
 
 use backend::Backend;
-use host::Ending;
+use host::StopReason;
 use units::{Index, NodeId};
 
 use crate::cluster::{TestCluster, read, read_local, until, until_idle, value_in, within, write};
@@ -80,7 +80,7 @@ async fn an_engine_ahead_of_its_log_starts_only_after_an_interrupted_install() {
     behind.replace(&mut state::StateExport::new(&published)).expect("the disk is sound");
     drop((published, behind));
     let refused = cluster.try_start(lagging).err();
-    assert!(matches!(refused, Some(Ending::Apart(_))), "{refused:?}");
+    assert!(matches!(refused, Some(StopReason::LogAndEngineMismatch(_))), "{refused:?}");
     cluster.slots[&lagging].log.crash(0);
     cluster.slots[&lagging].engine.crash(0);
     let directory = cluster.slots[&lagging].snapshots();

@@ -6,7 +6,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use state::Command;
 use units::{NodeId, Revision};
-use watch::{Body, Create, Filters, WatchId};
+use watch::{Body, Create, Filters, PendingResponse, StreamItem, WatchId};
 
 use crate::cluster::{TestCluster, until, value_in, within, write};
 
@@ -23,11 +23,18 @@ fn watch_all_keys(start: i64) -> Create {
     }
 }
 
+async fn next_response(stream: &mut WatchStream) -> PendingResponse {
+    match within("a response", stream.recv()).await.expect("it runs") {
+        StreamItem::Response(response) => response,
+        item => panic!("{item:?}"),
+    }
+}
+
 /// Opens a stream that watches all keys from revision `start` on.
 async fn watch(member: &Handle, start: i64) -> WatchStream {
     let mut stream = member.watch().expect("it runs");
     stream.create(watch_all_keys(start)).expect("there is room");
-    let created = within("the watcher", stream.next()).await.expect("it runs");
+    let created = next_response(&mut stream).await.response;
     assert!(matches!(created.body, Body::Created), "{created:?}");
     stream
 }
@@ -36,7 +43,7 @@ async fn watch(member: &Handle, start: i64) -> WatchStream {
 async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
     let mut revisions = Vec::new();
     while revisions.last().is_none_or(|delivered| *delivered < last) {
-        let response = within("a response", stream.next()).await.expect("it runs");
+        let response = next_response(stream).await.response;
         match response.body {
             Body::Events(delivery) => {
                 revisions.extend(delivery.picked.iter().map(|picked| picked.changes.revision.0));
@@ -80,7 +87,7 @@ async fn a_slow_reader_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
+async fn the_events_of_a_large_revision_stay_in_the_engine_until_they_are_loaded() {
     let cluster = TestCluster::new(1);
     let member = cluster.member(cluster.leader().await);
     let mut txn = TxnRequest::default();
@@ -92,9 +99,10 @@ async fn the_events_of_a_large_revision_are_read_unless_the_caller_is_lazy() {
     member.execute(Command { txn: Some(txn), ..Command::default() }).await.expect("it is applied");
     write(member, "a", "evicts the revision from the ring").await;
     let start = member.published().snapshot.revision().0 - 1;
-    let lazy = watch(member, start).await.next_lazy().await.expect("it runs");
-    assert_eq!((lazy.events(), lazy.response.events()), (5, 0));
-    assert_eq!(watch(member, start).await.next().await.expect("it runs").events(), 5);
+    let pending = next_response(&mut watch(member, start).await).await;
+    assert_eq!(pending.response.events(), 0);
+    let loaded = pending.load(&member.published().snapshot).expect("the engine works");
+    assert_eq!(loaded.expect("the revision is not compacted").events(), 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,7 +147,7 @@ async fn a_watch_stream_ends_when_its_member_stops() {
     let mut cluster = TestCluster::new(1);
     let mut stream = watch(cluster.member(NodeId(1)), 0).await;
     cluster.stop(NodeId(1)).await;
-    assert!(within("the end", stream.next()).await.is_none());
+    assert!(within("the end", stream.recv()).await.is_none());
     assert!(stream.create(watch_all_keys(0)).is_err());
 }
 

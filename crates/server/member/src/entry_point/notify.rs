@@ -35,7 +35,6 @@ fn send_ready(socket: &str) -> io::Result<()> {
 
 /// Parses a socket address: a path, or an abstract name prefixed with `@`.
 fn address(socket: &str) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
     if let Some(name) = socket.strip_prefix('@') {
         return <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name);
     }
@@ -66,7 +65,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn readiness_is_sent_to_an_abstract_socket() {
         let socket = format!("@etcdd-notify-{}", std::process::id());
         let address = address(&socket).expect("the name is short enough");

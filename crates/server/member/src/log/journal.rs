@@ -61,7 +61,6 @@ impl SystemdJournal {
 
     /// Sends a message that is too large for a datagram, by passing a memfd. journald accepts the
     /// memfd only if it is sealed.
-    #[cfg(target_os = "linux")]
     fn send_as_memfd(&self, message: &[u8]) -> io::Result<()> {
         use std::io::Write as _;
         use std::os::fd::AsFd as _;
@@ -82,11 +81,6 @@ impl SystemdJournal {
         assert!(control.push(SendAncillaryMessage::ScmRights(&files)), "the space is for one file");
         sendmsg(&socket, &[], &mut control, SendFlags::empty())?;
         Ok(())
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn send_file(&self, _: &[u8]) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
     }
 }
 
@@ -155,7 +149,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
     fn a_long_line_is_sent_as_a_file() {
         use std::io::{IoSliceMut, Read as _, Seek as _};
 

@@ -33,22 +33,6 @@ pub trait TransportPart: Send + Sync {
     /// start.
     fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier>;
 
-    /// Like [`start`](Self::start), but the transport must not stay connected to a peer whose
-    /// certificate is revoked. Only a cluster with `--autopilot` revokes certificates. The default
-    /// implementation ignores revocations.
-    ///
-    /// # Errors
-    ///
-    /// Returns the same errors as `start`.
-    fn start_with_revocations(
-        &self,
-        site: TransportSite,
-        sink: Arc<dyn Sink>,
-        _revocations: Option<&Revocations>,
-    ) -> io::Result<Carrier> {
-        self.start(site, sink)
-    }
-
     /// Returns the supported peer URL schemes. The default suits HTTP-based transports that do not
     /// support Unix sockets.
     fn schemes(&self) -> &'static [Scheme] {
@@ -87,34 +71,13 @@ pub trait TransportPart: Send + Sync {
     /// `local_address`.
     fn open_tunnel<'a>(
         &'a self,
-        local_address: Option<IpAddr>,
+        _local_address: Option<IpAddr>,
         url: &'a Url,
-        tls: &'a tls::Settings,
+        _tls: &'a tls::Settings,
     ) -> OpeningTunnel<'a> {
-        #[expect(deprecated, reason = "an implementation may override only the older method")]
-        self.visit_from(local_address, url, tls)
-    }
-
-    /// Like [`open_tunnel`](Self::open_tunnel), but without a source address. Kept for
-    /// compatibility: [`visit_from`](Self::visit_from) calls it by default.
-    #[deprecated(since = "0.1.5", note = "use `open_tunnel`")]
-    fn visit<'a>(&'a self, url: &'a Url, _tls: &'a tls::Settings) -> OpeningTunnel<'a> {
         let scheme = url.scheme();
         let why = format!("{url}: this transport cannot connect to URLs with the scheme {scheme}");
         Box::pin(async move { Err(io::Error::other(why)) })
-    }
-
-    /// An alias of [`open_tunnel`](Self::open_tunnel), kept for compatibility. `open_tunnel` calls
-    /// it by default.
-    #[deprecated(since = "0.1.5", note = "use `open_tunnel`")]
-    fn visit_from<'a>(
-        &'a self,
-        _local_address: Option<IpAddr>,
-        url: &'a Url,
-        tls: &'a tls::Settings,
-    ) -> OpeningTunnel<'a> {
-        #[expect(deprecated, reason = "an implementation may override only the older method")]
-        self.visit(url, tls)
     }
 }
 
@@ -131,6 +94,8 @@ pub struct TransportSite {
     /// The TLS settings for peer connections. They apply if a URL has a TLS scheme, or if the
     /// transport listens on its own sockets. The certificate files have just been checked.
     pub tls: tls::Settings,
+    /// The revoked certificates. The transport must not stay connected to a peer that presents one.
+    pub revocations: Option<Revocations>,
     /// The runtime for the transport's I/O tasks. It has a single thread for all peer traffic, so
     /// long-running work must run elsewhere.
     pub runtime: Runtime,
@@ -143,9 +108,9 @@ pub struct Carrier {
     pub transport: Arc<dyn Transport>,
     /// The transport's routes, which are added to the peer port. Empty if the transport listens on
     /// its own sockets.
-    pub served: Router,
+    pub routes: Router,
     /// Inbound tunnels that carry HTTP requests, if the transport listens on its own sockets.
-    pub visitors: Option<IncomingTunnels>,
+    pub tunnels: Option<IncomingTunnels>,
 }
 
 /// Returns the name of the built-in transport for a URL scheme, even if it is not compiled in.
@@ -172,28 +137,18 @@ pub(super) fn compiled_in() -> Choices<dyn TransportPart> {
 mod grpc {
     use transport_grpc::Grpc;
 
-    use super::{
-        Arc, Carrier, Revocations, Router, Scheme, Sink, Transport, TransportPart, TransportSite,
-        io,
-    };
+    use super::{Arc, Carrier, Router, Scheme, Sink, Transport, TransportPart, TransportSite, io};
 
     pub(super) struct GrpcPart;
 
     impl TransportPart for GrpcPart {
         fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
-            self.start_with_revocations(site, sink, None)
-        }
-
-        fn start_with_revocations(
-            &self,
-            site: TransportSite,
-            sink: Arc<dyn Sink>,
-            revocations: Option<&Revocations>,
-        ) -> io::Result<Carrier> {
-            let (TransportSite { options, tls, runtime, .. }, mut router) = (site, Router::new());
+            let TransportSite { options, tls, revocations, runtime, .. } = site;
+            let mut router = Router::new();
             let start_grpc = |sink| -> Arc<dyn Transport> {
                 let (options, runtime) = (options.clone(), runtime.clone());
-                let grpc = Grpc::with_revocations(options, &tls, runtime, sink, revocations);
+                let grpc =
+                    Grpc::with_revocations(options, &tls, runtime, sink, revocations.as_ref());
                 router = grpc.router();
                 Arc::new(grpc)
             };
@@ -207,7 +162,7 @@ mod grpc {
             };
             #[cfg(not(feature = "transport-etcd"))]
             let transport = { start_grpc }(sink);
-            Ok(Carrier { transport, served: router, visitors: None })
+            Ok(Carrier { transport, routes: router, tunnels: None })
         }
 
         fn schemes(&self) -> &'static [Scheme] {
@@ -234,27 +189,21 @@ mod quic {
 
     impl TransportPart for QuicPart {
         fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier> {
-            let TransportSite { options, sockets, tls, runtime } = site;
+            let TransportSite { options, sockets, tls, runtime, .. } = site;
             let (quic, incoming) = Quic::new(options, &tls, sockets, runtime, sink)?;
             let tunnels = stream::unfold(incoming, |mut incoming| async {
                 let tunnel: Box<dyn Tunnel> = Box::new(incoming.recv().await?);
                 Some((tunnel, incoming))
             });
             let tunnels = Some(Box::pin(tunnels) as _);
-            Ok(Carrier { transport: Arc::new(quic), served: Router::new(), visitors: tunnels })
+            Ok(Carrier { transport: Arc::new(quic), routes: Router::new(), tunnels })
         }
 
         fn schemes(&self) -> &'static [Scheme] {
             &[Scheme::Quic]
         }
 
-        fn visit<'a>(&'a self, url: &'a Url, tls: &'a tls::Settings) -> OpeningTunnel<'a> {
-            self.open_tunnel(None, url, tls)
-        }
-
-        // The default `open_tunnel` calls this deprecated method, so implementing it here covers
-        // callers of both methods.
-        fn visit_from<'a>(
+        fn open_tunnel<'a>(
             &'a self,
             local_address: Option<IpAddr>,
             url: &'a Url,

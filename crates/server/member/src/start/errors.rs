@@ -7,7 +7,7 @@ use config::{BadConfig, Error, JOURNAL_LOSS_REMEDY, OUTDATED_LOG_REMEDY};
 use datadir::shell_quote;
 use lifecycle::fencing::FenceReason;
 use lifecycle::force::ForceRefusal;
-use lifecycle::{Ending, RepairMarker, StartRefusal, StopReason};
+use lifecycle::{RepairMarker, StartRefusal, StopReason};
 use units::NodeId;
 
 use crate::context::MemberContext;
@@ -35,7 +35,7 @@ let leftover = leftover_marker_hint(&marker_path);
         StartRefusal::Wiped(id) => {
             Error::DataDir(format!("{}; {OUTDATED_LOG_REMEDY}", wiped_message(id, ctx)))
         }
-        StartRefusal::Removed => Error::Ended(Ending::Removed),
+        StartRefusal::Removed => Error::Ended(StopReason::Removed),
         StartRefusal::EngineMissing => {
             Error::DataDir(format!("database file ({engine}) of the backend is missing; {salvage}"))
         }
@@ -91,20 +91,21 @@ pub(super) fn from_failure(failure: MemberFailure, ctx: &MemberContext) -> Error
             ctx.salvage_hint()
         ));
     }
-    let is_stale = matches!(failure, MemberFailure::Stopped(StopReason::StaleLog { .. }));
+    if let MemberFailure::Stopped(reason @ StopReason::StaleLog { .. }) = &failure {
+        return Error::Ended(StopReason::Unfit(format!("{reason}; {}", ctx.salvage_hint())));
+    }
     let mut error = failure.into_error();
     let text = match &mut error {
         Error::Engine(
             backend::Fault::Corrupt { what: detail, .. }
             | backend::Fault::Foreign { what: detail, .. },
         )
-        | Error::Ended(Ending::Engine(backend::Fault::Corrupt { what: detail, .. }))
+        | Error::Ended(StopReason::Engine(backend::Fault::Corrupt { what: detail, .. }))
         | Error::Raftlog(
             raftlog::Fault::Corrupt { what: detail, .. }
             | raftlog::Fault::Foreign { what: detail, .. },
         )
-        | Error::Ended(Ending::Log(raftlog::Fault::Corrupt { what: detail, .. })) => detail,
-        Error::Ended(Ending::Unfit(detail)) if is_stale => detail,
+        | Error::Ended(StopReason::Log(raftlog::Fault::Corrupt { what: detail, .. })) => detail,
         _ => return error,
     };
     *text = format!("{text}; {}", ctx.salvage_hint());

@@ -11,11 +11,9 @@ use datadir::etcd::{ConversionPeers, adopt_rolling};
 use datadir::throttled;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use host::Handle;
 use lifecycle::Event;
-use state::{Level, Member};
+use state::Member;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::context::{MemberContext, run_blocking, run_detached};
@@ -81,35 +79,11 @@ impl InPlaceConversion {
     }
 }
 
-/// Writes the placeholder. Older etcdd releases mistake that file for an etcd database. So call
-/// this only if those releases cannot run in the cluster anyway: in a mixed cluster with etcd, or
-/// once the cluster has reached [`Level::PLACEHOLDER`].
+/// Writes the placeholder file that keeps etcd from starting on the data directory.
 pub(crate) async fn write_placeholder(ctx: &Arc<MemberContext>) {
     if let Err(error) = run_blocking::<_, Error>(ctx, |ctx| Ok(ctx.data.write_placeholder()?)).await
     {
         warn!("error" = %error, "failed to write member/snap/db; the next start tries again");
-    }
-}
-
-/// Writes the placeholder now if the cluster's command level (its set of enabled features) allows
-/// it. Otherwise spawns a task that waits for that level.
-pub(crate) async fn ensure_placeholder(
-    ctx: &Arc<MemberContext>,
-    handle: &Handle,
-    tasks: &mut JoinSet<()>,
-) {
-    let mut states = handle.watch_published();
-    let level = states.borrow().level;
-    if level >= Level::PLACEHOLDER {
-        write_placeholder(ctx).await;
-    } else {
-        let ctx = Arc::clone(ctx);
-        tasks.spawn(async move {
-            if states.wait_for(|state| state.level >= Level::PLACEHOLDER).await.is_ok() {
-                drop(states);
-                write_placeholder(&ctx).await;
-            }
-        });
     }
 }
 

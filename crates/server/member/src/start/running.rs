@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{bootstrap_check, etcd_conversion};
+use super::bootstrap_check;
 use crate::autopilot_tasks::AutopilotTasks;
 use crate::context::{MemberContext, OpenedStorage, PeerServices, run_blocking};
 use crate::failure::MemberFailure;
@@ -163,12 +163,6 @@ impl RunningMember {
             Ok(()) => Ok(()),
             Err(_) => Err(MemberFailure::Stopped(self.handle.stopped().await)),
         }
-    }
-
-    /// Writes the placeholder file that keeps etcd from starting on the data directory. The write
-    /// is deferred while the cluster may still have older etcdd releases, which misread that file.
-    pub(crate) async fn ensure_placeholder(&mut self, ctx: &Arc<MemberContext>) {
-        etcd_conversion::ensure_placeholder(ctx, &self.handle, &mut self.tasks).await;
     }
 }
 

@@ -136,8 +136,7 @@ async fn assert_corrupt_member_is_identified(flags: &[&str]) {
     let c = start(config(2)).await;
     let revision = c.handle().published().snapshot.revision().0;
     let compaction = Some(CompactionRequest { revision, physical: false });
-    #[expect(deprecated, reason = "the released method must keep working")]
-    let compact = || a.handle().propose(Command { compaction, ..Command::default() });
+    let compact = || a.handle().execute(Command { compaction, ..Command::default() });
     // Retry until the compaction is refused, either because it was already applied or because the
     // alarm is active.
     within("the compaction", async {

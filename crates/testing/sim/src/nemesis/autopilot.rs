@@ -2,7 +2,7 @@
 //! only provides machines, drains members and sets the desired number of voters.
 
 use proto::autopilotpb::Registry;
-use state::{MemberChange, Published, set_registry};
+use state::{MemberChange, OwnCommand, Published};
 use units::NodeId;
 
 use crate::checks::Violation;
@@ -32,7 +32,8 @@ impl World {
                 return self.crash(target).map(|()| true);
             }
         }
-        self.propose(target, set_registry(registry), None).map(|()| true)
+        self.propose(target, OwnCommand::SetRegistry(Box::new(registry)).into(), None)
+            .map(|()| true)
     }
 
     /// Shuts down removed members, and provides one more machine than the desired number of voters.
@@ -65,7 +66,7 @@ impl World {
         let mut registry = Registry::clone(state.registry());
         let is_done = |drained| drained != leader.0 || voters.len() == 1;
         if !self.injects_faults && registry.drained.pop().is_some_and(is_done) {
-            self.propose(leader, set_registry(registry), None)?;
+            self.propose(leader, OwnCommand::SetRegistry(Box::new(registry)).into(), None)?;
         }
         self.add_spare(leader, &state)
     }

@@ -238,7 +238,7 @@ impl World {
             Task::Digest(_) | Task::DiscardCopy | Task::ReceiveCopy { .. } | Task::ReplayOnCopy => {
                 true
             }
-            Task::SendCopy { .. } | Task::StoreChunk(_) | Task::TransferLeader(_) => true,
+            Task::SendCopy { .. } | Task::EndCopy | Task::TransferLeader(_) => true,
             // These commands are the two marks that a repair writes to the log. The second follows
             // the replacement of the data.
             Task::Propose { command, .. } => {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use state::open::{ClusterTransition, finish, reopen};
+use state::open::ClusterTransition;
 use state::{Level, MemberChange, Version};
 use units::NodeId;
 use upkeep::Checks;
@@ -102,7 +102,11 @@ fn one_apply_batch_can_reopen_a_cluster_and_finish_the_migration() {
     let running = scenario.0.members[&NodeId(leader)].running.as_ref().expect("the leader runs");
     let members = running.store.published().members.clone();
     // The sync of the first command delays the others, so that they are applied together.
-    for command in [put("key", "value"), reopen(&members, VERSION), finish(&members)] {
+    for command in [
+        put("key", "value"),
+        ClusterTransition::Reopen(VERSION).command(&members),
+        ClusterTransition::Finish.command(&members),
+    ] {
         scenario.expect_ok(|world| world.propose(NodeId(leader), command, None));
     }
     scenario.wait_for_next("cluster closed");

@@ -104,8 +104,7 @@ impl World {
             Task::SendCopy { to, header, state } => {
                 self.send_copy((id, task), to, header, &state)?
             }
-            Task::StoreChunk(chunk) => {
-                assert!(chunk.is_empty(), "simulated members send a copy as a snapshot");
+            Task::EndCopy => {
                 if let Some((receiving, ..)) = self.tasks_of(id).receiving.take() {
                     let (file, what) = ("the copy".into(), "it ends early".into());
                     let truncated = backend::Fault::Corrupt { file, what };

@@ -57,9 +57,8 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
 fn release_facts(evidence: &Evidence) -> impl Iterator<Item = String> {
     let mut groups = MembersByValue::default();
     for member in &evidence.latest.members {
-        if member.program == Some(Implementation::Etcdd) {
-            let release = member.release.as_deref().unwrap_or("0.1.2 or earlier");
-            groups.add(release.to_owned(), member);
+        if let Some(release) = &member.release {
+            groups.add(release.clone(), member);
         }
     }
     groups.0.into_iter().map(|(release, members)| {
@@ -95,8 +94,8 @@ fn check_versions(evidence: &Evidence) -> Option<Finding> {
 fn check_setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     let mut groups = MembersByValue::default();
     for member in &evidence.latest.members {
-        // For these flags, use only the values that members publish in their metrics. Release 0.1.3
-        // does not publish them, and its command line has them in a different format.
+        // For these flags, use only the values that members publish in their metrics. The
+        // command line has them in a different format.
         let published = |name: &str| member.metrics.as_ref()?.setting(name);
         let value = match name {
             "audit-log-outputs" | "backup-target" | "tls-san" => published(name).map(str::to_owned),

@@ -122,13 +122,14 @@ fn histogram(name: &str, fast: u64, slow: u64) -> String {
 fn releases_with_the_same_etcd_version_are_distinguished() {
     let upgrading = |third: Option<Implementation>| {
         cluster(|members| {
-            members[0].release = Some("0.1.4+abc".to_owned());
-            members[1].release = Some("0.1.4+abc".to_owned());
+            members[0].release = Some("0.2.0+abc".to_owned());
+            members[1].release = Some("0.2.0+abc".to_owned());
             members[2].program = third;
+            members[2].release = third.map(|_| "0.1.5+def".to_owned());
         })
     };
     let facts = evaluate(upgrading(Some(Implementation::Etcdd))).facts;
-    for fact in ["etcdd 0.1.4+abc runs on m1, m2", "etcdd 0.1.2 or earlier runs on m3"] {
+    for fact in ["etcdd 0.2.0+abc runs on m1, m2", "etcdd 0.1.5+def runs on m3"] {
         assert!(facts.iter().any(|line| line == fact), "{facts:?}");
     }
     assert_eq!(findings_of(upgrading(Some(Implementation::Etcdd))), ["versions-differ m3"]);

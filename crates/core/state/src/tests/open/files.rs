@@ -17,8 +17,9 @@ use crate::open::{V2Content, V2StoreSnapshot, read_store, write_store};
 use crate::tests::database::{Buckets, assert_equal, collect_buckets, file, random_world};
 use crate::tests::imported::with_a_missing_lease;
 use crate::tests::v2::set;
+use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, World, member};
-use crate::{Level, Machine, Member, MemberChange, Members, Version, downgrade_to, read, v2};
+use crate::{Level, Machine, Member, MemberChange, Members, Version, downgrade_to, read};
 
 pub(super) fn dumped(world: &World) -> Buckets {
     collect_buckets(|visit| dump_for_etcd(world.published(), visit))
@@ -83,7 +84,7 @@ fn a_file_for_etcd_has_the_cluster_versions_and_no_v2_store() {
     }
     let mut world = World::new();
     world.raise_level(Level::V2);
-    world.run(v2::command(&set("/k", "v"))).unwrap();
+    world.run(v2_command(&set("/k", "v"))).unwrap();
     assert!(!dumped(&world).contains_key(V2));
 }
 

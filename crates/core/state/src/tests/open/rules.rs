@@ -17,6 +17,7 @@ use crate::tables::AUTH_USERS;
 use crate::tests::alarms::alarm_command;
 use crate::tests::users::{put_command, user_add, with_user};
 use crate::tests::v2::set;
+use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, World, member, op, put, range, txn_of};
 use crate::{
     Command, Config, Halt, Level, Member, MemberChange, Refusal, TokenChange, Verdict, Version,
@@ -40,7 +41,7 @@ fn commands_that_need_a_level_are_skipped_at_level_0_unless_the_cluster_is_mixed
     assert_eq!(open.run(user_add("ann")), Ok(Verdict::Done));
     assert_eq!(open.run_from_etcd(downgrade_to(Some(Version::etcd(5)))), Ok(Verdict::Done));
     assert_eq!(open.published().downgrade, Some(Version::etcd(5)));
-    let write = v2::command(&set("/k", "v"));
+    let write = v2_command(&set("/k", "v"));
     assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
     assert_eq!(open.run_from_etcd(write), Err(Refusal::Unsupported));
     // A command that was proposed just before the cluster was reopened for etcd must not halt any
@@ -202,7 +203,7 @@ fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_s
 fn a_mixed_cluster_forbids_proposals_that_etcd_cannot_apply() {
     let (etcdd_only, mut oldest, newer) = (World::new(), mixed(4), mixed(5));
     let cases = [
-        (v2::command(&set("/k", "v")), Forbidden::V2Api, true),
+        (v2_command(&set("/k", "v")), Forbidden::V2Api, true),
         (downgrade_to(None), Forbidden::Downgrade, true),
         (set_etcd_version(4), Forbidden::ClusterVersion, true),
         (auth_enable(), Forbidden::Authentication, false),

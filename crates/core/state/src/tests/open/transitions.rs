@@ -10,14 +10,15 @@ use proto::etcdserverpb::AlarmType;
 use units::LeaseId;
 
 use super::{mixed, url, v2_request};
-use crate::open::{ClusterTransition, finish, reopen, seed, transition};
+use crate::open::{ClusterTransition, seed, transition};
 use crate::tests::leases::checkpoint;
 use crate::tests::users::with_auth;
 use crate::tests::v2::{remove, set};
+use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, VERSION, World, member};
 use crate::{
     Config, Halt, Level, Machine, Member, MemberChange, Members, Refusal, Verdict, Version,
-    downgrade_to, encode, v2,
+    downgrade_to, encode,
 };
 
 fn etcdd_only() -> World {
@@ -33,7 +34,10 @@ fn assert_reopen_blocked(world: &mut World, minor: u16, text: &str) {
     let (version, level) = (Version::etcd(minor), world.published().level);
     let obstacles = world.published().obstacles_to_reopen(version).unwrap();
     assert!(obstacles.len() == 1 && obstacles[0].contains(text), "{obstacles:?}");
-    assert_eq!(world.run(reopen(&world.published().members, version)), Err(Refusal::Unsupported));
+    assert_eq!(
+        world.run(ClusterTransition::Reopen(version).command(&world.published().members)),
+        Err(Refusal::Unsupported)
+    );
     assert_eq!((world.published().level, world.published().floor()), (level, None));
 }
 
@@ -41,8 +45,8 @@ fn assert_reopen_blocked(world: &mut World, minor: u16, text: &str) {
 fn finish_and_reopen_are_encoded_as_alarm_requests_without_the_level_marker() {
     let (members, version) = (Members::default(), Version::etcd(5));
     for (command, expected) in [
-        (finish(&members), ClusterTransition::Finish),
-        (reopen(&members, version), ClusterTransition::Reopen(version)),
+        (ClusterTransition::Finish.command(&members), ClusterTransition::Finish),
+        (ClusterTransition::Reopen(version).command(&members), ClusterTransition::Reopen(version)),
     ] {
         assert_eq!(encode(&command), command.encode_to_vec());
         assert_eq!(transition(&command), Some(expected));
@@ -59,7 +63,7 @@ fn reopening_stops_the_checkpoints_of_inherited_leases() {
     let first = world.machine.deadline().unwrap();
     assert_eq!(world.machine.handle_timeout(first).len(), 1);
     let second = world.machine.deadline().unwrap();
-    let command = reopen(&world.published().members, Version::etcd(5));
+    let command = ClusterTransition::Reopen(Version::etcd(5)).command(&world.published().members);
     assert_eq!(world.run(command), Ok(Verdict::Done));
     assert!(world.machine.handle_timeout(second).is_empty());
 }
@@ -81,7 +85,10 @@ fn reopening_removes_all_checkpoints_despite_crashes() {
         }
         assert_eq!(ttl_after_election_s(&mut world, 1), 1);
         world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
-        assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
+        assert_eq!(
+            world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)),
+            Ok(Verdict::Done)
+        );
         assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62]);
         // The second restart reads from the engine the state that the first one recovered.
         let mut world = world.restart(survivors).restart(usize::MAX);
@@ -97,7 +104,10 @@ fn a_checkpoint_proposed_before_reopening_is_ignored_but_one_from_etcd_applies()
     world.machine.promote(world.now);
     let due = world.machine.deadline().unwrap();
     let late = world.machine.handle_timeout(due).remove(0);
-    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
+    assert_eq!(
+        world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)),
+        Ok(Verdict::Done)
+    );
     assert_eq!(world.run(late), Ok(Verdict::Done));
     assert_eq!(ttl_after_election_s(&mut world, 1), 62);
     assert_eq!(world.run(checkpoint(1, 30)), Ok(Verdict::Done));
@@ -109,15 +119,24 @@ fn reopen_and_finish_survive_crashes() {
     for survivors in [0, 1, usize::MAX] {
         let (mut world, version) = (etcdd_only(), Version::etcd(5));
         let members = Members::clone(&world.published().members);
-        assert_eq!(world.run(finish(&members)), Err(Refusal::Unsupported));
-        assert_eq!(world.run(reopen(&members, version)), Ok(Verdict::Done));
+        assert_eq!(
+            world.run(ClusterTransition::Finish.command(&members)),
+            Err(Refusal::Unsupported)
+        );
+        assert_eq!(
+            world.run(ClusterTransition::Reopen(version).command(&members)),
+            Ok(Verdict::Done)
+        );
         let mut world = world.restart(survivors);
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::FIRST, Some(version)));
         assert_eq!((state.open_version(), state.floor()), (Some(version), Some(state.applied)));
 
-        assert_eq!(world.run(reopen(&members, VERSION)), Err(Refusal::Unsupported));
-        assert_eq!(world.run(finish(&members)), Ok(Verdict::Done));
+        assert_eq!(
+            world.run(ClusterTransition::Reopen(VERSION).command(&members)),
+            Err(Refusal::Unsupported)
+        );
+        assert_eq!(world.run(ClusterTransition::Finish.command(&members)), Ok(Verdict::Done));
         let mut world = world.restart(survivors);
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::MIGRATION, Some(VERSION)));
@@ -131,12 +150,12 @@ fn reopen_and_finish_survive_crashes() {
 #[test]
 fn finish_and_reopen_are_refused_after_a_membership_change() {
     let mut open = mixed(6);
-    let command = finish(&open.published().members);
+    let command = ClusterTransition::Finish.command(&open.published().members);
     open.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     assert_eq!(open.run(command), Err(Refusal::Unsupported));
     assert!(open.published().open_version().is_some());
     let mut world = etcdd_only();
-    let command = reopen(&world.published().members, VERSION);
+    let command = ClusterTransition::Reopen(VERSION).command(&world.published().members);
     world.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     assert_eq!(world.run(command), Err(Refusal::Unsupported));
     assert_eq!(world.published().open_version(), None);
@@ -145,7 +164,7 @@ fn finish_and_reopen_are_refused_after_a_membership_change() {
 #[test]
 fn a_level_proposed_before_reopening_leaves_the_cluster_mixed() {
     let mut world = etcdd_only();
-    world.run(reopen(&world.published().members, VERSION)).unwrap();
+    world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)).unwrap();
     let late = crate::CommonVersion { version: VERSION, level: Level::NEWEST };
     let late = late.command_at(Level::MIGRATION);
     assert_eq!(world.run(late.clone()), Err(Refusal::Unsupported));
@@ -185,10 +204,13 @@ fn each_obstacle_prevents_reopening() {
 fn reopening_for_3_7_needs_an_empty_v2_store_and_removes_its_history() {
     let mut world = etcdd_only();
     let unused = world.published().v2_summary();
-    world.run(v2::command(&set("/k", "v"))).unwrap();
+    world.run(v2_command(&set("/k", "v"))).unwrap();
     assert_reopen_blocked(&mut world, 7, "v2 API");
-    world.run(v2::command(&remove("/k"))).unwrap();
-    assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
+    world.run(v2_command(&remove("/k"))).unwrap();
+    assert_eq!(
+        world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)),
+        Ok(Verdict::Done)
+    );
     assert_eq!(world.published().v2_summary(), unused);
     assert_eq!(world.restart(usize::MAX).published().v2_summary(), unused);
 }
@@ -196,7 +218,8 @@ fn reopening_for_3_7_needs_an_empty_v2_store_and_removes_its_history() {
 #[test]
 fn a_release_without_the_migration_level_halts_before_finish_applies() {
     let mut world = World::with(Config { level: Level::V2, ..CONFIG });
-    let halt = world.apply_from_etcd(finish(&Members::default())).unwrap_err();
+    let halt =
+        world.apply_from_etcd(ClusterTransition::Finish.command(&Members::default())).unwrap_err();
     assert_eq!(halt, Halt::TooOld { level: Level::MIGRATION, known: Level::V2 });
 }
 

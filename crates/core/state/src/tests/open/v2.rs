@@ -11,8 +11,10 @@ use units::NodeId;
 
 use super::files::{dumped, load_from_etcd};
 use super::{mixed, set_etcd_version, url, v2_request};
-use crate::open::{Forbidden, V2Request, finish, reopen};
+use crate::open::ClusterTransition;
+use crate::open::{Forbidden, V2Request};
 use crate::tests::v2::set;
+use crate::tests::world::v2_command;
 use crate::tests::world::{World, bytes, member};
 use crate::v2::{self, Node, Path, Request};
 use crate::{Command, Halt, Level, MemberChange, Verdict, Version, read};
@@ -81,7 +83,7 @@ fn an_expiry_is_proposed_as_a_v2_sync_and_counts_each_key_across_chunks() {
         let put = request("PUT", &format!("/1/{number}"), "v");
         apply(&mut world, &V2Request { expiry_ns: EXPIRY_NS + number, ..put });
     }
-    let sync = Command { id: 7, ..v2::command(&Request::sync(EXPIRY_NS + 3)) };
+    let sync = Command { id: 7, ..v2_command(&Request::sync(EXPIRY_NS + 3)) };
     assert_eq!(mixed(6).published().forbids(&sync), Some(Forbidden::V2Api));
     assert_eq!(world.published().forbids(&sync), None);
     let data = world.published().encode(&sync);
@@ -104,7 +106,10 @@ fn a_member_loaded_from_a_snapshot_still_matches_the_others_after_finish() {
     assert_eq!(copy.published().v2_content(), original.published().v2_content());
     for world in [&mut original, &mut copy] {
         assert_eq!(apply(world, &request("POST", "/1/d", "job")), 6);
-        assert_eq!(world.run(finish(&world.published().members)), Ok(Verdict::Done));
+        assert_eq!(
+            world.run(ClusterTransition::Finish.command(&world.published().members)),
+            Ok(Verdict::Done)
+        );
         assert_eq!(paths(world).len(), 7);
         let halt = world.apply_bytes(v2_request("PUT", "/1/k", "v")).unwrap_err();
         assert!(matches!(halt, Halt::Incompatible { .. }), "{halt}");
@@ -127,10 +132,13 @@ fn reopening_for_etcd_3_5_keeps_v2_keys_if_json_can_hold_them() {
     world.raise_level(Level::MIGRATION);
     let mut binary = Request::new(v2::Method::Put, &Path::key(b"/k"));
     binary.value = alloc::vec![0xff_u8].into();
-    world.run(v2::command(&binary)).unwrap();
+    world.run(v2_command(&binary)).unwrap();
     assert!(world.published().obstacles_to_reopen(version).unwrap()[0].contains("UTF-8"));
-    world.run(v2::command(&set("/k", "v"))).unwrap();
-    assert_eq!(world.run(reopen(&world.published().members, version)), Ok(Verdict::Done));
+    world.run(v2_command(&set("/k", "v"))).unwrap();
+    assert_eq!(
+        world.run(ClusterTransition::Reopen(version).command(&world.published().members)),
+        Ok(Verdict::Done)
+    );
     assert_eq!(apply(&mut world, &request("PUT", "/1/other", "v")), 6);
     assert_eq!(paths(&world), ["/1/k", "/1/other"]);
     let copy = load_from_etcd(&dumped(&world), &world, 5).unwrap();

@@ -17,12 +17,11 @@ fn digest(stored: u32) -> Digest {
     Digest { stored, ..Digest::default() }
 }
 
-/// Fetches a copy for member 1. The other voters report `hashes`. They implement only `send_action`
-/// for the transfer, and always send a copy with hash 1.
-fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairError> {
+/// Fetches a copy for member 1. The other voters report `hashes`. They always send a copy with hash 1.
+fn fetch(hashes: &[u32]) -> Result<Marker, RepairError> {
     let mut io = TaskIo::new(Time::ZERO, NodeId(1), 0);
     let mut fetch = CopyFetch::start(&mut io, (1..).map(NodeId).take(hashes.len() + 1).collect());
-    let (mut receiving, mut chunks) = (None, ["content", ""].into_iter());
+    let mut receiving = None;
     loop {
         if let Some(result) = fetch.wait(&mut io) {
             return result;
@@ -34,19 +33,11 @@ fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairErro
                 match (hashes[usize::try_from(to.0 - 2).unwrap_or(0)], step.action()) {
                     (DOWN, _) => Some((id, Err(CallError::Unreachable.into()))),
                     (hash, RepairAction::Digest) => respond(PeerResponse::Digest(digest(hash))),
-                    (_, action @ (RepairAction::Send | RepairAction::Chunk))
-                        if action != send_action =>
-                    {
-                        Some((id, Err(CallError::NoAnswer.into())))
-                    }
-                    (_, RepairAction::Chunk) => {
-                        chunks.next().and_then(|one| respond(PeerResponse::Chunk(one.into())))
-                    }
                     _ => respond(PeerResponse::Done(())),
                 }
             }
             Task::ReceiveCopy { .. } => receiving.replace(id).and(None),
-            Task::StoreChunk(chunk) if chunk.is_empty() => {
+            Task::EndCopy => {
                 let voters = (1..=VOTERS).map(NodeId).collect();
                 let copy = ReceivedCopy {
                     digest: digest(1),
@@ -61,10 +52,9 @@ fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairErro
 }
 
 #[test]
-fn a_majority_outvotes_corrupt_or_down_members_with_either_protocol() {
+fn a_majority_outvotes_corrupt_or_down_members() {
     for hashes in [[2, 1, 1, 1], [1, DOWN, 1, 1]] {
-        fetch(&hashes, RepairAction::Send).unwrap();
-        fetch(&hashes, RepairAction::Chunk).unwrap();
+        fetch(&hashes).unwrap();
     }
 }
 
@@ -77,7 +67,7 @@ fn a_fetch_fails_without_a_majority_or_with_a_wrong_hash_or_voter_list() {
         (&[2, 2, 2, 1], "; the majority has hash 00000002"),
         (&[1, 1], "other voters"),
     ] {
-        let message = fetch(hashes, RepairAction::Send).unwrap_err().to_string();
+        let message = fetch(hashes).unwrap_err().to_string();
         assert!(message.contains(reason), "{hashes:?}: {message}");
     }
 }

@@ -32,13 +32,11 @@ fn a_learner_serves_only_a_few_methods() {
     let learner = ServingStatus { is_limited_learner: true, ..HEALTHY };
     let no_headers = HeaderMap::new();
     let admitted = Method::all().filter(|method| admit(*method, &no_headers, learner).is_ok());
-    // A learner serves only serializable ranges, and only the read-only migration actions of
-    // `Downgrade`. The handlers check that, not the gate.
+    // A learner serves only serializable ranges. The handler checks that, not the gate.
     let expected = [
         Method::KvRange,
         Method::MaintenanceStatus,
         Method::MaintenanceSnapshot,
-        Method::MaintenanceDowngrade,
         Method::InspectTop,
     ];
     assert_eq!(admitted.collect::<Vec<_>>(), expected);

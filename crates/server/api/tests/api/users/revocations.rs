@@ -6,6 +6,8 @@ use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use proto::etcdserverpb::{AuthUserDeleteRequest, WatchResponse};
 use proto::limits::{LimitChange, PrefixQuota};
+use proto::limitspb::ChangeRequest;
+use proto::limitspb::limits_client::LimitsClient;
 use proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use proto::v3lockpb::LockRequest;
 use services::{Caller, Connection, Messages};
@@ -148,8 +150,9 @@ async fn observers_and_lock_waiters_end_with_their_permission() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_root_sees_the_names_of_prefixes_in_the_metrics() {
     let (server, root, ann) = with_auth_enabled().await;
-    let set = LimitChange::SetQuota(PrefixQuota::new("/team/", None, Some(1))).request();
-    server.maintenance().downgrade(with_token(&root, set)).await.expect("failed to set the quota");
+    let set = ChangeRequest::from(LimitChange::SetQuota(PrefixQuota::new("/team/", None, Some(1))));
+    let mut limits = LimitsClient::new(server.channel());
+    limits.change(with_token(&root, set)).await.expect("failed to set the quota");
     for token in [None, Some(&ann), Some(&root)] {
         let request =
             token.into_iter().fold(axum::http::Request::get("/metrics"), |head, token| {

@@ -103,20 +103,17 @@ impl DataDisk {
         let mut options = File::options();
         let mut file =
             options.write(true).create(true).truncate(true).mode(MODE).open(&self.reserve)?;
-        #[cfg(target_os = "linux")]
-        {
-            use rustix::fs::{FallocateFlags, fallocate};
-            use rustix::io::Errno;
+        use rustix::fs::{FallocateFlags, fallocate};
+        use rustix::io::Errno;
 
-            match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-                // Not every file system supports `fallocate`, and signals may interrupt every
-                // attempt. Fall back to writing the file.
-                Err(Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
-                // ZFS reports success after only checking that the space exists, and allocates
-                // nothing. Fall back to writing the file.
-                Ok(()) if is_sparse(&file.metadata()?) => {}
-                allocated => return Ok(allocated?),
-            }
+        match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+            // Not every file system supports `fallocate`, and signals may interrupt every
+            // attempt. Fall back to writing the file.
+            Err(Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+            // ZFS reports success after only checking that the space exists, and allocates
+            // nothing. Fall back to writing the file.
+            Ok(()) if is_sparse(&file.metadata()?) => {}
+            allocated => return Ok(allocated?),
         }
         write_random(&mut file, bytes)
     }
