@@ -1,18 +1,5 @@
 //! The effects (outputs) and events (inputs) of the startup state machine,
 //! [`Lifecycle`](crate::Lifecycle).
-//!
-//! The terms used here are:
-//!
-//! - *Engine*: the storage engine, which holds the applied state.
-//! - *Timeline*: one history of a cluster. Each bootstrap, restore and *forced start*
-//!   (`--force-new-cluster`) starts a new one.
-//! - *Repair*: replacing the engine with a copy from the peers. A *repair marker* is a file that
-//!   tells the next start that this is needed, and why.
-//! - *Conversion*: turning an etcd data directory into an etcdd one.
-//! - *Mixed cluster*: a cluster that can contain both etcd and etcdd members.
-//! - *Autopilot*: the mode in which a cluster manages its own membership.
-//! - *Journal*: the external database that replaces the Raft log with `--consensus=journal`. A
-//!   [`Fault`] is one of its errors.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -28,51 +15,60 @@ use units::{ClusterId, Index, NodeId};
 use crate::discovery::{DataDirState, DiscoveryRound};
 use crate::facts::{DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairMarker};
 use crate::fencing::{DataExtent, FenceReason, TimelineRecord, TimelineReport};
-use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
+use crate::force::{ForceRecord, ForceRefusal, ForceTiming, RecoveryInputs};
 use crate::peer_versions::{ConversionPeers, ProbedPeer};
 use crate::source_cluster::SourceResponse;
 use crate::stop::StopReason;
 
 /// The action that the caller must perform next. It then reports [`Event::Done`], unless the
-/// variant names another event. Any effect can also result in [`Event::Failed`].
+/// variant names another event. Any effect can also result in [`Event::Failed`]. The variants are
+/// grouped by the [steps of a start](crate::start).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Inspect the data directory without changing it, and report [`Event::Inspected`].
-    Inspect,
     /// Sleep for this duration.
     Pause(Duration),
-    /// Find out whether these members run etcd or etcdd, and report [`Event::Probed`]. A peer that
-    /// belongs to a different cluster than the given one counts as absent. If no cluster ID is
-    /// given, a peer counts as absent if its cluster contains none of these members.
-    Probe(Vec<Member>, Option<ClusterId>),
-    /// Like [`Probe`](Self::Probe), but wait longer if no member responds.
-    ProbeToJoin(Vec<Member>, ClusterId),
 
-    /// Fetch the timeline reports at these peer URLs, and report [`Event::TimelinesFound`].
-    FindTimelines(Vec<String>),
-    /// Fetch the timeline report and the member list at these peer URLs, within
-    /// [`RESPONSE_TIMEOUT`](crate::source_cluster::RESPONSE_TIMEOUT), and report
-    /// [`Event::SourceResponded`].
-    AskSourceCluster(Vec<String>),
+    // 1. Take over the directory.
+    /// Check whether another process uses the data directory, and report [`Event::LockChecked`].
+    CheckLock,
+    /// Replace the damaged files that the member can regenerate, read the records of its timeline
+    /// and its forced starts, and report [`Event::RecordsLoaded`].
+    LoadRecords,
+
+    // 2. Ask the peers whether the member may start.
+    /// Query peer URLs concurrently, and report [`Event::PeersQueried`].
+    QueryPeers {
+        /// The URLs whose timeline reports are needed.
+        timelines: Vec<String>,
+        /// The URLs to check as for [`FindOlderPeer`](Self::FindOlderPeer).
+        releases: Vec<String>,
+    },
+    /// Look at these URLs for a peer that lists this member and is known to run an etcdd release
+    /// before the previous one. Report [`Event::OlderPeerFound`] if there is one.
+    FindOlderPeer(Vec<String>),
     /// Ask all known machines whether they have a quorum, and report [`Event::QuorumChecked`].
     CheckQuorumLost,
     /// Read how far the stored data reaches (its revision and the end of its log), and the term of
     /// the entry at this index. Report [`Event::DataMeasured`].
     MeasureData(Index),
-    /// Store the timeline record. A failure is only logged, because a full disk must not stop the
-    /// member.
-    SaveTimeline(Box<TimelineRecord>),
-    /// Durably store the record of `--force-new-cluster`, unless it is unchanged.
-    SaveForce(ForceRecord),
-    /// Complete a forced start: durably store the timeline record, and remove any
-    /// [`Outdated`](RepairMarker::Outdated) or [`Forked`](RepairMarker::Forked) repair marker.
-    FinishForce(Box<TimelineRecord>),
-    /// Log the message that etcd logs for a forced start, with the previous commit index.
-    /// Operators' scripts may stop the member as soon as that message appears.
-    LogForce(Index),
-    /// Start a [`TimelineMonitor`](crate::timeline_monitor::TimelineMonitor) in the background.
-    StartMonitor(ForceTiming),
+    /// Store a record for later starts.
+    Save(StartRecord),
 
+    // 3. Open the data.
+    /// Inspect the data directory without changing it, and report [`Event::Inspected`].
+    Inspect,
+    /// Replace the engine with a copy that a majority of the voters confirms.
+    Repair,
+    /// Open the engine and the Raft log, and report [`Event::Opened`].
+    Open,
+    /// Open an engine that has no Raft log, and report [`Event::EngineOpened`].
+    OpenEngine,
+    /// Fetch the timeline report and the member list at these peer URLs, within
+    /// [`RESPONSE_TIMEOUT`](crate::source_cluster::RESPONSE_TIMEOUT), and report
+    /// [`Event::SourceResponded`].
+    AskSourceCluster(Vec<String>),
+
+    // 3, for an etcd data directory.
     /// Start converting an etcd data directory, or resume an interrupted conversion. If the result
     /// depends on other members, report [`Event::PeersListed`] before changing anything.
     BeginConversion,
@@ -81,34 +77,32 @@ pub enum Effect {
     /// Complete the conversion, for peers in this state.
     Convert(ConversionPeers),
 
-    /// Replace the engine with a copy that a majority of the voters confirms.
-    Repair,
-    /// Open the engine and the Raft log, and report [`Event::Opened`].
-    Open,
-    /// Open an engine that has no Raft log, and report [`Event::EngineOpened`].
-    OpenEngine,
+    // 3, with a journal.
+    /// Open the engine that holds the local copy of the state, and lock the directory that stands
+    /// in for the Raft log. Report [`Event::LocalCopyOpened`].
+    OpenLocalCopy,
+    /// Read the journal's head (its metadata record), and report [`Event::JournalResponded`].
+    ReadHead,
+    /// Create the cluster in the journal, unless another member was faster, and report
+    /// [`Event::JournalResponded`].
+    CreateCluster,
+    /// Generate a member ID, and create an in-memory log that starts after the engine's state.
+    ResumeLocalCopy(ClusterId),
 
+    // 4. Without data: find the cluster.
     /// Check the flags, determine the initial members that they describe, and report
     /// [`Event::InitialClusterResolved`].
     ResolveInitialCluster,
     /// Fetch the member list from the initial members, and report [`Event::MembersListed`].
-    FetchMembers,
+    FetchMembers(PeerPatience),
     /// Compare this member list with the flags, and report [`Event::MembersMatched`].
     MatchMembers(Membership),
-    /// Create the data directory and its missing subdirectories.
-    MakeDirectory,
-    /// Create the engine, unless it is already open.
-    CreateEngine,
-    /// Durably mark the empty engine as belonging to a mixed cluster with this etcd version.
-    EnableMixedMode(Version),
-    /// Create an empty Raft log.
-    CreateLog(Identity),
-    /// Durably write the missing bootstrap entries, which add these members, to the log.
-    Bootstrap(Vec<Member>),
-    /// Durably write a repair marker that says that this member has run before, but has lost its
-    /// log.
-    WriteWipedNote(NodeId),
+    /// Find out whether these members run etcd or etcdd, and report [`Event::Probed`]. A peer that
+    /// belongs to a different cluster than the given one counts as absent. If no cluster ID is
+    /// given, a peer counts as absent if its cluster contains none of these members.
+    Probe(Vec<Member>, Option<ClusterId>, PeerPatience),
 
+    // 4, with the autopilot.
     /// Read the member and cluster IDs from the log, close it again, and report
     /// [`Event::IdentityRead`].
     ReadIdentity,
@@ -121,56 +115,64 @@ pub enum Effect {
     /// Check whether the backup target has backups, and report [`Event::BackupsListed`] or
     /// [`Event::Declined`].
     ListBackups,
+    /// Report [`Event::Declined`] if the Helm chart's mark in DNS shows that the cluster has run
+    /// before, or if the lookup fails.
+    CheckChartMark,
     /// Stop reporting this machine as empty, generate random IDs for a cluster of these bootstrap
     /// members, and report [`Event::IdsGenerated`].
     GenerateIds(Vec<Member>),
     /// Like [`GenerateIds`](Self::GenerateIds), but restore the newest backup into the data
     /// directory.
     Restore(Vec<Member>),
-    /// Stop the running member, because it was removed. Only [`Event::Failed`] can follow.
-    StopAsRemoved,
     /// Close the member's files, and move them aside.
     SetAside(SetAsideReason),
 
-    /// With a journal: open the engine that holds the local copy of the state, and lock the
-    /// directory that stands in for the Raft log. Report [`Event::LocalCopyOpened`].
-    OpenLocalCopy,
-    /// Read the journal's head (its metadata record), and report [`Event::JournalResponded`].
-    ReadHead,
-    /// Create the cluster in the journal, unless another member was faster, and report
-    /// [`Event::JournalResponded`].
-    CreateCluster,
-    /// With a journal: generate a member ID, and create an in-memory log that starts after the
-    /// engine's state.
-    ResumeLocalCopy(ClusterId),
+    // 5. Without data: create it.
+    /// Create the data directory and its missing subdirectories.
+    MakeDirectory,
+    /// Create the engine, unless it is already open.
+    CreateEngine,
+    /// Durably mark the empty engine as belonging to a mixed cluster with this etcd version.
+    EnableMixedMode(Version),
+    /// Create an empty Raft log.
+    CreateLog(Identity),
+    /// Durably write the missing bootstrap entries, which add these members, to the log.
+    Bootstrap(Vec<Member>),
 
+    // 6. Run.
     /// Start the member's threads and its transport, and report [`Event::Running`].
-    Run {
-        /// The other members, if the stored state does not list them yet.
-        peers: Vec<Member>,
-        /// Whether the member restarts from existing data.
-        is_restarted: bool,
-        /// Whether the node must ignore its peers until [`crate::bootstrap_check`] trusts them.
-        ignores_peers: bool,
-        /// Whether the member first removes all other members, and starts a new timeline.
-        forces_cluster: bool,
-    },
-    /// Write the placeholder file that keeps etcd from starting on the data directory.
-    WritePlaceholder,
+    Run(RunOptions),
+    /// Log the message that etcd logs for a forced start, with the previous commit index.
+    /// Operators' scripts may stop the member as soon as that message appears.
+    LogForce(Index),
+    /// Add the repair during this start to the member's list of cluster events.
+    LogRepair,
     /// Run the initial corruption check, which compares the keyspace with those of the peers.
     CheckData,
     /// Start serving the peer URLs and the metrics URLs.
     ServePeers,
+    /// Start a [`TimelineMonitor`](crate::timeline_monitor::TimelineMonitor) in the background.
+    StartMonitor(ForceTiming),
     /// Wait briefly for the member to join its cluster, and report [`Event::Observed`].
     AwaitJoining,
+    /// Stop the running member, because it was removed. Only [`Event::Failed`] can follow.
+    StopAsRemoved,
+
+    // 7. Serve.
     /// In a mixed cluster, wait until the member has compared its data with that of the members
     /// that run etcd.
     CompareWithEtcd,
+    /// Commit the repair during this start to the cluster's backup ledger, so that the next backup
+    /// does not build on earlier ones.
+    CommitRepair,
+    /// Write the placeholder file that keeps etcd from starting on the data directory.
+    WritePlaceholder,
     /// Serve clients. Only [`Event::Failed`] can follow, if the member later stops by itself.
     Serve,
 
+    // After a refusal or a failure.
     /// Write this repair marker, with the failure's error message.
-    WriteNote(RepairMarker),
+    WriteMarker(RepairMarker),
     /// Shut the member down. No event follows.
     Exit {
         /// Why the member refuses to start; `None` if the cause in [`Event::Failed`] is the reason.
@@ -178,6 +180,50 @@ pub enum Effect {
         /// The process's next action.
         next: ExitAction,
     },
+}
+
+/// A change to the small files from which a later start learns what has happened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartRecord {
+    /// Store the timeline record. A failure is only logged, because a full disk must not stop the
+    /// member.
+    Timeline(Box<TimelineRecord>),
+    /// Durably clear the timeline record.
+    NoTimeline,
+    /// Durably reset the high-water mark.
+    NoHighWaterMark,
+    /// Remove this repair marker.
+    NoMarker(RepairMarker),
+    /// Durably write a repair marker that says that this member has run before, but has lost its
+    /// log.
+    Wiped(NodeId),
+    /// Durably store the record of `--force-new-cluster`, unless it is unchanged.
+    Force(ForceRecord),
+    /// Complete a forced start: durably store the timeline record, and remove any
+    /// [`Outdated`](RepairMarker::Outdated) or [`Forked`](RepairMarker::Forked) repair marker.
+    FinishedForce(Box<TimelineRecord>),
+}
+
+/// How long a request to the peers may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerPatience {
+    /// The usual timeout, for a member that can continue without a response.
+    Brief,
+    /// If no peer responds in the usual time, wait as long as etcd would for the first response.
+    Extended,
+}
+
+/// The argument of [`Effect::Run`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunOptions {
+    /// The other members, if the stored state does not list them yet.
+    pub peers: Vec<Member>,
+    /// Whether the member restarts from existing data.
+    pub is_restarted: bool,
+    /// Whether the node must ignore its peers until [`crate::bootstrap_check`] trusts them.
+    pub ignores_peers: bool,
+    /// Whether the member first removes all other members, and starts a new timeline.
+    pub forces_cluster: bool,
 }
 
 /// Why a forced start is not known to be safe.
@@ -198,12 +244,25 @@ pub enum Event {
     Done,
     /// The effect has failed, or the running member has stopped.
     Failed(FailureCause),
+    /// The state of the data directory's locks.
+    LockChecked {
+        /// The file that another process has locked, if any.
+        locked_path: Option<String>,
+        /// Whether the `member` directory exists.
+        has_member_dir: bool,
+    },
+    /// The stored records, and the flags that concern them.
+    RecordsLoaded(Box<RecoveryInputs>),
+    /// The peer at this URL runs an etcdd release before the previous one.
+    OlderPeerFound(String),
     /// The contents of the data directory.
     Inspected(DataDirKind),
     /// The probe result for each member.
     Probed(Vec<ProbedPeer>),
-    /// The timelines that run at the peer URLs.
-    TimelinesFound {
+    /// What runs at the peer URLs.
+    PeersQueried {
+        /// The URL of a peer that runs an etcdd release before the previous one.
+        older_peer: Option<String>,
         /// The reports, each with its peer URL.
         reports: Vec<(String, TimelineReport)>,
         /// The URL and the timeline of a machine on which `etcdd init` has restored this cluster.
@@ -234,7 +293,7 @@ pub enum Event {
         /// The ID of the listed member that has this member's peer URLs.
         local_id: Option<NodeId>,
         /// The difference between the flags and the list, as etcd's error message. Always set if
-        /// `own` is `None`.
+        /// `local_id` is `None`.
         mismatch: Option<String>,
     },
     /// The member and cluster IDs in the log.
@@ -317,9 +376,25 @@ pub enum ExitAction {
     Force,
 }
 
+impl ExitAction {
+    /// Returns whether a running member must first stop gracefully. That releases its locks for the
+    /// next start. It also syncs the engine, the only durable state of a member with a journal.
+    #[must_use]
+    pub fn needs_graceful_stop(self) -> bool {
+        matches!(self, Self::SyncAndFail | Self::Rejoin | Self::Force)
+    }
+}
+
 /// Why a member refuses to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
+    /// The `member` directory has disappeared while this member waited for its lock.
+    DirectoryVanished,
+    /// The peer at this URL runs an etcdd release before the previous one.
+    OlderPeer(String),
+    /// A member with `--machine-dir` has found an etcd data directory. etcd does not maintain the
+    /// registry, so a conversion would lose the revocations in it.
+    RegistryLost,
     /// The member is *fenced*: it must stay down, because its cluster was restored or forced
     /// elsewhere.
     Fenced(Box<FenceReason>),

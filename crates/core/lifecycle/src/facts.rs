@@ -1,13 +1,5 @@
 //! The inputs of the life cycle's decisions: a member's flags, its data directory and its view of
 //! the cluster.
-//!
-//! The terms used here are:
-//!
-//! - *Timeline*: one history of a cluster, from a bootstrap, restore or forced start.
-//! - *Repair*: replacing the storage engine with a copy from the peers.
-//! - *Mixed cluster*: a cluster that can contain both etcd and etcdd members.
-//! - *Autopilot*: the mode in which a cluster manages its own membership.
-//! - *Journal*: the external database that replaces the Raft log with `--consensus=journal`.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -35,6 +27,8 @@ pub struct StartFlags {
     pub auto_repair: bool,
     /// Whether `--autopilot` is set.
     pub autopilot: bool,
+    /// Whether `--machine-dir` is set.
+    pub has_machine_dir: bool,
     /// Whether `--autopilot-restore` is set.
     pub autopilot_restore: bool,
     /// Whether `--force-new-cluster` takes effect in this start, as decided by

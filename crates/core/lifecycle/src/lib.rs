@@ -82,8 +82,8 @@ mod wait;
 
 pub use availability::{Requirements, ServingStatus, UnavailableReason};
 pub use effect::{
-    ConversionStatus, Effect, Event, ExitAction, FailureCause, ForceHazard, SetAsideReason,
-    StartRefusal,
+    ConversionStatus, Effect, Event, ExitAction, FailureCause, ForceHazard, PeerPatience,
+    RunOptions, SetAsideReason, StartRecord, StartRefusal,
 };
 pub use facts::{
     DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairMarker,

@@ -1,14 +1,18 @@
 //! The startup state machine: decides what a member does with a given data directory and flags.
 //!
-//! These terms are specific to etcdd:
+//! A start has these steps. The functions of [`Lifecycle`] and the variants of [`Effect`] are in the
+//! same order, and the [crate documentation](crate) defines the terms.
 //!
-//! - The *engine* is the storage engine, which holds the applied state. The *log* is the Raft log.
-//! - A *note* is a [`RepairMarker`], a marker file that an earlier run has left.
-//! - A *repair* replaces the engine with a copy of the peers' data.
-//! - A *mixed cluster* can contain both etcd and etcdd members.
-//! - The *journal* is an external database that replaces Raft with `--consensus=journal`. The
-//!   engine is then only a *local copy* of the journal's state.
-//! - The *autopilot* is the mode in which a cluster manages its own membership.
+//! 1. Wait until no other process uses the data directory, and read its records.
+//! 2. Ask the peers whether the member may start. The tables in [`force`](crate::force) and
+//!    [`fencing`](crate::fencing) apply here, and a peer of an older release stops the start.
+//! 3. Inspect the directory, and convert, repair or open what it has.
+//! 4. Without data: find the cluster to bootstrap or to join.
+//! 5. Without data: create the engine and the log.
+//! 6. Run the node, serve the peers, and wait until the member has joined.
+//! 7. Serve clients.
+//!
+//! Steps 3 to 5 follow this table, in which a *marker* is a [`RepairMarker`]:
 //!
 //! | the directory has | flags | the member |
 //! |---|---|---|
@@ -23,11 +27,11 @@
 //! | an engine and a log | | restarts, and ignores the `--initial-*` flags |
 //! | an engine with data or a high-water mark, but no log | | refuses to start |
 //! | a log that ends before that mark | `--auto-repair` | is repaired; otherwise refuses to start |
-//! | the note `forked` | | refuses to start, except with `--force-new-cluster` |
-//! | a log, and no engine or the note `outdated` | `--auto-repair` | is repaired |
-//! | | without it | refuses to start; `--force-new-cluster` overrides the note |
-//! | the note `damaged` | `--auto-repair` | is repaired; without the flag it restarts |
-//! | the note `left-open` | | is repaired |
+//! | the marker `forked` | | refuses to start, except with `--force-new-cluster` |
+//! | a log, and no engine or the marker `outdated` | `--auto-repair` | is repaired |
+//! | | without it | refuses to start; `--force-new-cluster` overrides the marker |
+//! | the marker `damaged` | `--auto-repair` | is repaired; without the flag it restarts |
+//! | the marker `left-open` | | is repaired |
 //! | no data from a journal | a journal, `new` | creates the cluster if needed, and registers |
 //! | anything else | a journal | registers if the journal has its cluster; otherwise refuses |
 //!
@@ -35,13 +39,14 @@
 //! index that the member is known to have synced.
 //!
 //! A storage implementation rejects a directory that a different implementation has written, and a
-//! member with a journal rejects an etcd data directory. The functions below follow the rows of the
-//! table. With `--autopilot`, the table in [`discovery`](crate::discovery) replaces `new` and
-//! `existing`, and is applied before each repair. The tables in [`force`](crate::force) and
-//! [`fencing`](crate::fencing) are applied before all others. A member that was restored alone
-//! first asks its [source cluster](crate::source_cluster).
+//! member with a journal rejects an etcd data directory. With `--autopilot`, the table in
+//! [`discovery`](crate::discovery) replaces `new` and `existing`, and is applied before each repair.
+//! A member that was restored alone first asks its [source cluster](crate::source_cluster).
 
 mod autopilot;
+mod conversion;
+mod failure;
+mod journal;
 mod recovery;
 
 use alloc::collections::VecDeque;
@@ -52,41 +57,31 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use journal::{Fault, FaultKind};
 use raftlog::Identity;
 use state::{Member, Version};
-use tracing::{error, info, warn};
-use units::{ClusterId, Index, NodeId, injected_bug};
+use tracing::warn;
+use units::{Index, NodeId, injected_bug};
 
+use self::journal::JournalSearch;
 use crate::discovery::DataDirState;
 use crate::effect::{
-    ConversionStatus, Effect, Event, ExitAction, FailureCause, SetAsideReason, StartRefusal,
+    Effect, Event, ExitAction, PeerPatience, RunOptions, SetAsideReason, StartRecord, StartRefusal,
 };
 use crate::facts::{
     DataDirContents, DataDirKind, InitialCluster, LogSummary, MemberView, Membership, RepairMarker,
     StartFlags,
 };
 use crate::force::ForcePlan;
-use crate::peer_versions::{self, ConversionPeers, IncompatiblePeer, ProbedPeer};
-use crate::stop::StopReason;
+use crate::peer_versions::{self, IncompatiblePeer, ProbedPeer};
 use crate::wait::WaitReason;
 
 /// The delay between two rounds of probing the peers. It is shorter than an election, so it adds
 /// little downtime to a migration from etcd.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The delay between attempts to reach the journal. It is shorter than an election, so it adds
-/// little downtime once the database is back.
-const JOURNAL_RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// A persistent journal fault is logged once per this many attempts, which take at least ten
-/// seconds.
-const ATTEMPTS_PER_LOG_LINE: u64 = 20;
-
-/// The advice that is logged if the state reloaded from the journal is corrupt, too.
-const RELOAD_CORRUPT_ADVICE: &str = "the state that was loaded from the journal is damaged, too; \
-     check this member's disk; if other members fail in the same way, the journal has the damage: \
-     restore a snapshot under a new name with etcdutl snapshot restore --journal --journal-cluster";
+/// How often the locks of the data directory are tried. This adds far less downtime than the start
+/// itself.
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The effects that follow from an event, or the reason why the member refuses to start.
 type StartDecision = Result<Vec<Effect>, StartRefusal>;
@@ -107,6 +102,8 @@ pub struct Lifecycle {
     /// Whether a repair is in progress. A failure during a repair does not indicate that the
     /// member's own engine is damaged.
     is_repairing: bool,
+    /// Whether this start has repaired the member.
+    is_repaired: bool,
     /// Whether this start reloads the state from the journal, because the engine was corrupt.
     is_reloaded: bool,
     /// The number of consecutive polls that found no leader, and the running member's IDs.
@@ -119,6 +116,8 @@ pub struct Lifecycle {
 #[derive(Debug)]
 enum StartStage {
     None,
+    /// Another process uses the data directory.
+    AwaitingLock,
     /// Converting an etcd data directory. Holds the last probe results, and their last logged
     /// description.
     Converting(Vec<ProbedPeer>, String),
@@ -136,97 +135,46 @@ enum StartStage {
     Exiting,
 }
 
-/// The progress of looking up the cluster in a journal.
-#[derive(Debug, Default)]
-struct JournalSearch {
-    /// Once the local copy is open: its cluster ID, and whether it has any state.
-    local_copy: Option<(Option<ClusterId>, bool)>,
-    /// The cluster ID that the journal has returned.
-    journal_cluster: Option<ClusterId>,
-    create_attempts: u64,
-    failures: u64,
-}
-
 impl Lifecycle {
     /// Creates the state machine for a member that is about to start.
     #[must_use]
     pub fn new(flags: StartFlags) -> Self {
+        Self::starting_with(flags, &[Effect::CheckLock, Effect::LoadRecords, Effect::Inspect])
+    }
+
+    /// Creates a state machine that skips steps 1 and 2, and so neither forces nor is fenced.
+    #[must_use]
+    pub fn without_recovery(flags: StartFlags) -> Self {
+        Self::starting_with(flags, &[Effect::Inspect])
+    }
+
+    fn starting_with(flags: StartFlags, effects: &[Effect]) -> Self {
         Self {
             flags,
-            pending_effects: VecDeque::from([Effect::Inspect]),
+            pending_effects: effects.iter().cloned().collect(),
             stage: StartStage::None,
             wait_reason: Some(WaitReason::OpeningData),
             contents: DataDirContents::default(),
             log: None,
             needs_corruption_check: flags.initial_corrupt_check,
             is_repairing: false,
+            is_repaired: false,
             is_reloaded: false,
             leaderless_polls: None,
             force_plan: None,
         }
     }
 
-    /// Takes the result of the last effect, and returns the next effect.
+    /// Takes the result of the last effect, and returns the next effect. The effects that an event
+    /// causes run before those that are already queued.
     ///
     /// # Panics
     ///
     /// Panics if the event is not a possible result of the last effect.
     pub fn next(&mut self, event: Event) -> Effect {
-        let decision = match event {
-            Event::Done => Ok(Vec::new()),
-            Event::Failed(cause) => Ok(self.on_failed(&cause)),
-            Event::TimelinesFound { reports, restored } => {
-                Ok(self.on_timelines_found(&reports, restored))
-            }
-            Event::SourceResponded(responses) => Ok(self.on_source_responded(&responses)),
-            Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
-            Event::QuorumChecked(Err(reason)) => Ok(self.refuse_force(reason.to_string())),
-            Event::DataMeasured(extent) => Ok(self.on_data_measured(extent)),
-            Event::Inspected(DataDirKind::Etcd) => {
-                Ok(vec![Effect::BeginConversion, Effect::Inspect])
-            }
-            Event::Inspected(DataDirKind::Etcdd(contents)) if self.needs_discovery(&contents) => {
-                self.contents = contents;
-                Ok(vec![Effect::ReadIdentity])
-            }
-            Event::Inspected(DataDirKind::Etcdd(contents)) => self.on_inspected(contents),
-            Event::PeersListed(members) => {
-                self.stage = StartStage::Converting(Vec::new(), String::new());
-                Ok(vec![Effect::Probe(members, None)])
-            }
-            Event::Probed(peers) => self.on_probed(peers),
-            Event::Opened(log) => Ok(self.on_log_opened(log)),
-            Event::EngineOpened(Index(0)) => Ok(self.start_without_data()),
-            Event::EngineOpened(_) if self.flags.autopilot => {
-                Ok(self.start_discovery(DataDirState::Engine))
-            }
-            Event::IdentityRead(identity) => Ok(self.start_discovery(DataDirState::Log(identity))),
-            Event::DiscoveryFinished(round) => self.on_round_finished(&round),
-            Event::Declined(missing) => Ok(self.retry_discovery(missing)),
-            Event::BackupsListed(has_any) => Ok(self.bootstrap_or_restore(has_any)),
-            Event::IdsGenerated(initial) => {
-                self.flags.joins_existing = false;
-                Ok(self.bootstrap_or_join(&initial, None))
-            }
-            Event::EngineOpened(applied) => Err(StartRefusal::LogMissing(applied)),
-            Event::InitialClusterResolved(initial) => {
-                self.stage = StartStage::Bootstrapping(initial);
-                Ok(vec![Effect::FetchMembers])
-            }
-            Event::MembersListed(known) => self.on_members_listed(known),
-            Event::MembersMatched { membership: known, local_id: own, mismatch } => {
-                self.on_members_matched(known, own, mismatch)
-            }
-            Event::LocalCopyOpened { cluster, has_state, is_replaced } => {
-                self.is_reloaded = is_replaced;
-                Ok(self.on_local_copy_opened(cluster, has_state))
-            }
-            Event::JournalResponded(result) => self.on_journal_result(result),
-            Event::Running(view) => Ok(self.on_running(&view)),
-            Event::Observed(view) => Ok(self.on_observed(&view)),
-        };
-        let effects =
-            decision.unwrap_or_else(|refusal| vec![exit(Some(refusal), ExitAction::Fail)]);
+        let effects = self
+            .decide(event)
+            .unwrap_or_else(|refusal| vec![exit(Some(refusal), ExitAction::Fail)]);
         effects.into_iter().rev().for_each(|step| self.pending_effects.push_front(step));
         let effect = self.pending_effects.pop_front().expect("every event must lead to an effect");
         self.track_effect(&effect);
@@ -240,20 +188,84 @@ impl Lifecycle {
         self.wait_reason.as_ref()
     }
 
+    fn decide(&mut self, event: Event) -> StartDecision {
+        match event {
+            Event::Done => Ok(Vec::new()),
+
+            // 1. Take over the directory.
+            Event::LockChecked { locked_path: Some(path), .. } => Ok(self.await_lock(&path)),
+            // The member must not bootstrap an empty cluster in place of data that was moved away.
+            Event::LockChecked { has_member_dir: false, .. }
+                if matches!(self.stage, StartStage::AwaitingLock) =>
+            {
+                Err(StartRefusal::DirectoryVanished)
+            }
+            Event::LockChecked { .. } => Ok(Vec::new()),
+            Event::RecordsLoaded(inputs) => self.on_records_loaded(*inputs),
+
+            // 2. Ask the peers whether the member may start.
+            Event::OlderPeerFound(url) | Event::PeersQueried { older_peer: Some(url), .. } => {
+                Err(StartRefusal::OlderPeer(url))
+            }
+            Event::PeersQueried { reports, restored, .. } => {
+                Ok(self.on_timelines_found(&reports, restored))
+            }
+            Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
+            Event::QuorumChecked(Err(reason)) => Ok(self.refuse_force(reason.to_string())),
+            Event::DataMeasured(extent) => Ok(self.on_data_measured(extent)),
+
+            // 3. Open the data.
+            Event::Inspected(DataDirKind::Etcdd(contents)) => Ok(self.on_inspected(contents)),
+            Event::Opened(log) => Ok(self.on_log_opened(log)),
+            Event::SourceResponded(responses) => Ok(self.on_source_responded(&responses)),
+            Event::EngineOpened(Index(0)) => Ok(self.start_without_data()),
+            Event::EngineOpened(_) if self.flags.autopilot => {
+                Ok(self.start_discovery(DataDirState::Engine))
+            }
+            Event::EngineOpened(applied) => Err(StartRefusal::LogMissing(applied)),
+            Event::Inspected(DataDirKind::Etcd) => self.begin_conversion(),
+            Event::PeersListed(members) => Ok(self.on_etcd_peers_listed(members)),
+            Event::LocalCopyOpened { cluster, has_state, is_replaced } => {
+                self.is_reloaded = is_replaced;
+                Ok(self.on_local_copy_opened(cluster, has_state))
+            }
+            Event::JournalResponded(result) => self.on_journal_result(result),
+
+            // 4 and 5. Without data: find the cluster, and create the data.
+            Event::InitialClusterResolved(initial) => Ok(self.fetch_members(initial)),
+            Event::MembersListed(membership) => self.on_members_listed(membership),
+            Event::MembersMatched { membership, local_id, mismatch } => {
+                self.on_members_matched(membership, local_id, mismatch)
+            }
+            Event::Probed(peers) => self.on_probed(peers),
+            Event::IdentityRead(identity) => Ok(self.start_discovery(DataDirState::Log(identity))),
+            Event::DiscoveryFinished(round) => self.on_round_finished(&round),
+            Event::Declined(missing) => Ok(self.retry_discovery(missing)),
+            Event::BackupsListed(has_any) => Ok(self.bootstrap_or_restore(has_any)),
+            Event::IdsGenerated(initial) => Ok(self.on_ids_generated(&initial)),
+
+            // 6 and 7. Run, and serve.
+            Event::Running(view) => Ok(self.on_running(&view)),
+            Event::Observed(view) => Ok(self.on_observed(&view)),
+            Event::Failed(cause) => Ok(self.on_failed(&cause)),
+        }
+    }
+
     /// Updates the wait reason and other state for an effect that is about to be executed.
     fn track_effect(&mut self, effect: &Effect) {
         self.is_repairing = *effect == Effect::Repair;
-        self.contents.has_log |= matches!(effect, Effect::Bootstrap(_) | Effect::Run { .. });
+        self.is_repaired |= self.is_repairing;
+        self.contents.has_log |= matches!(effect, Effect::Bootstrap(_) | Effect::Run(_));
         let wait = match effect {
             Effect::BeginConversion | Effect::Convert(_) => WaitReason::Conversion,
             Effect::Repair => WaitReason::Repair,
-            Effect::Inspect | Effect::Open | Effect::OpenLocalCopy | Effect::Run { .. } => {
+            Effect::Inspect | Effect::Open | Effect::OpenLocalCopy | Effect::Run(_) => {
                 WaitReason::OpeningData
             }
             Effect::ResolveInitialCluster => WaitReason::Discovery,
             Effect::Restore(_) => WaitReason::Restore,
-            Effect::FetchMembers => WaitReason::MemberList,
-            Effect::FindTimelines(_) | Effect::CheckQuorumLost => WaitReason::SuccessorCheck,
+            Effect::FetchMembers(_) => WaitReason::MemberList,
+            Effect::QueryPeers { .. } | Effect::CheckQuorumLost => WaitReason::SuccessorCheck,
             Effect::ReadHead if !matches!(self.wait_reason, Some(WaitReason::Journal(_))) => {
                 WaitReason::Journal(None)
             }
@@ -268,10 +280,39 @@ impl Lifecycle {
         self.wait_reason = Some(wait);
     }
 
-    fn on_inspected(&mut self, contents: DataDirContents) -> StartDecision {
-        self.contents = contents.clone();
-        let (DataDirContents { has_engine, has_log, repair_marker: note }, flags) =
-            (contents, self.flags);
+    // 1. Take over the directory. `recovery.rs` continues with step 2.
+
+    /// Waits for a data directory that another process uses, as etcd does.
+    fn await_lock(&mut self, path: &str) -> Vec<Effect> {
+        if !matches!(
+            mem::replace(&mut self.stage, StartStage::AwaitingLock),
+            StartStage::AwaitingLock
+        ) {
+            warn!("path" = path, "the data directory is in use by another process; waiting");
+        }
+        vec![Effect::Pause(LOCK_RETRY_DELAY), Effect::CheckLock]
+    }
+
+    // 3. Open the data.
+
+    fn on_inspected(&mut self, contents: DataDirContents) -> Vec<Effect> {
+        // This marker applies to only one start, because the operator may put the current log back.
+        let marker = contents.repair_marker.as_ref().map(|(marker, _)| *marker);
+        let expired = marker.filter(|marker| *marker == RepairMarker::BelowHighWaterMark);
+        let mut effects = Vec::from_iter(expired.map(StartRecord::NoMarker).map(Effect::Save));
+        self.contents = contents;
+        if self.needs_discovery() {
+            effects.push(Effect::ReadIdentity);
+        } else {
+            let opened = self.open_data();
+            effects.extend(opened.unwrap_or_else(|why| vec![exit(Some(why), ExitAction::Fail)]));
+        }
+        effects
+    }
+
+    fn open_data(&mut self) -> StartDecision {
+        let DataDirContents { has_engine, has_log, repair_marker } = self.contents.clone();
+        let flags = self.flags;
         if flags.has_journal {
             self.stage = StartStage::SearchingJournal(JournalSearch::default());
             // Leave an empty directory untouched until the journal has responded.
@@ -281,7 +322,7 @@ impl Lifecycle {
                 Effect::ReadHead
             }]);
         }
-        let needs_repair = match note {
+        let needs_repair = match repair_marker {
             Some((RepairMarker::Forked, _)) if flags.force_new => false,
             Some((RepairMarker::Forked, reason)) => return Err(StartRefusal::Forked(reason)),
             Some((RepairMarker::Outdated, _)) if flags.should_repair() => true,
@@ -307,72 +348,6 @@ impl Lifecycle {
             (true, false) => Ok(vec![Effect::OpenEngine]),
             (false, false) => Ok(self.start_without_data()),
         }
-    }
-
-    fn on_probed(&mut self, peers: Vec<ProbedPeer>) -> StartDecision {
-        let decision = match mem::replace(&mut self.stage, StartStage::None) {
-            StartStage::Converting(earlier, logged) => {
-                self.convert_or_wait(peers, &earlier, logged)
-            }
-            StartStage::Bootstrapping(initial) => peer_versions::decide_bootstrap(&peers)
-                .map(|mixed_version| self.bootstrap_or_join(&initial, mixed_version)),
-            StartStage::Joining(initial) => peer_versions::decide_join(&peers)
-                .map(|mixed_version| self.bootstrap_or_join(&initial, mixed_version)),
-            StartStage::CheckingReleases(known_outdated) => {
-                self.check_releases(&peers, known_outdated)
-            }
-            stage => unreachable!("probe results are unexpected in stage {stage:?}"),
-        };
-        decision.map_err(|reason| StartRefusal::IncompatiblePeers(reason.to_string()))
-    }
-
-    /// Converts an etcd data directory, or probes the peers again. Like a member without a quorum,
-    /// this waits indefinitely, because a wrong guess could not be undone.
-    fn convert_or_wait(
-        &mut self,
-        mut peers: Vec<ProbedPeer>,
-        previous_probes: &[ProbedPeer],
-        last_logged: String,
-    ) -> Result<Vec<Effect>, IncompatiblePeer> {
-        peer_versions::keep_converting_status(&mut peers, previous_probes);
-        if let Some(peer_state) = peer_versions::decide_conversion(&peers, self.flags)? {
-            for peer in &peers {
-                info!("result" = %peer, "probed a member before the conversion");
-            }
-            let status = match peer_state {
-                // Keep members that switch to etcdd meanwhile from converting for an etcdd-only
-                // cluster.
-                ConversionPeers::Running { .. } => ConversionStatus::ToMixed,
-                // Let the waiting members convert at the same time as this one.
-                ConversionPeers::Stopped if self.flags.speaks_etcd && !self.flags.force_new => {
-                    ConversionStatus::ToEtcddOnly
-                }
-                ConversionPeers::Stopped => ConversionStatus::Starting,
-            };
-            return Ok(vec![Effect::AnnounceStatus(status), Effect::Convert(peer_state)]);
-        }
-        // While a peer converts for a mixed cluster, do not report `Waiting`. Otherwise a member
-        // that has missed that peer's status could count this one toward an etcdd-only majority.
-        let (status, wait) = if peers.iter().any(ProbedPeer::is_converting_to_mixed) {
-            (ConversionStatus::Starting, WaitReason::ConvertingPeer)
-        } else {
-            (ConversionStatus::Waiting, WaitReason::MajorityWithoutEtcd)
-        };
-        let description = peer_versions::describe(&peers);
-        if description != last_logged {
-            warn!(
-                "members" = description,
-                "remedy" = wait.remedy(),
-                "waiting for the other members before the conversion"
-            );
-        }
-        let members = peers.iter().map(|peer| peer.member.clone()).collect();
-        (self.stage, self.wait_reason) = (StartStage::Converting(peers, description), Some(wait));
-        Ok(vec![
-            Effect::AnnounceStatus(status),
-            Effect::Pause(PROBE_INTERVAL),
-            Effect::Probe(members, None),
-        ])
     }
 
     /// Continues after the Raft log is open. A log can be unused in two cases: the member has
@@ -404,14 +379,23 @@ impl Lifecycle {
         self.restart(ignores_peers)
     }
 
+    // 4. Without data: find the cluster. `autopilot.rs` has the variant for `--autopilot`.
+
+    fn fetch_members(&mut self, initial: InitialCluster) -> Vec<Effect> {
+        self.stage = StartStage::Bootstrapping(initial);
+        // A bootstrap member does not wait for slow peers, because it can start without the list.
+        let joins = self.flags.joins_existing;
+        vec![Effect::FetchMembers(if joins { PeerPatience::Extended } else { PeerPatience::Brief })]
+    }
+
     fn on_members_listed(&mut self, membership: Option<Membership>) -> StartDecision {
         let StartStage::Bootstrapping(initial) = &self.stage else {
             unreachable!("the initial cluster must be known before members are listed")
         };
         let Identity { node, cluster } = initial.identity;
-        // If this note exists without a log, a crash has interrupted `prepare_repair`.
-        let has_outdated_note =
-            matches!(self.contents.repair_marker, Some((RepairMarker::Outdated, _)));
+        // If this marker exists without a log, a crash has interrupted `prepare_repair`.
+        let is_outdated = matches!(self.contents.repair_marker, Some((RepairMarker::Outdated, _)));
+        let probe = Effect::Probe(initial.peers(), Some(cluster), PeerPatience::Brief);
         match membership {
             Some(membership) if self.flags.joins_existing => {
                 Ok(vec![Effect::MatchMembers(membership)])
@@ -431,12 +415,13 @@ impl Lifecycle {
                 );
                 Ok(vec![exit(Some(StartRefusal::Removed), ExitAction::Succeed)])
             }
-            _ if self.flags.joins_existing || has_outdated_note && !self.flags.force_new => {
+            _ if self.flags.joins_existing || is_outdated && !self.flags.force_new => {
                 Err(StartRefusal::ClusterUnknown)
             }
             // A missing response is normal here, because the other bootstrap members may not be
             // running yet.
-            _ => Ok(vec![Effect::Probe(initial.peers(), Some(cluster))]),
+            None => Ok(vec![probe]),
+            Some(_) => Ok(vec![find_older_peer(&initial.peers()), probe]),
         }
     }
 
@@ -466,25 +451,35 @@ impl Lifecycle {
             (Some(identity), None) if is_wiped => Err(StartRefusal::Wiped(identity.node)),
             (Some(identity), None) => {
                 let initial = InitialCluster { identity, members: membership.members };
-                let probe = Effect::ProbeToJoin(initial.peers(), identity.cluster);
+                let peers = initial.peers();
                 self.stage = StartStage::Joining(initial);
-                Ok(vec![probe])
+                let check = find_older_peer(&peers);
+                Ok(vec![
+                    check,
+                    Effect::Probe(peers, Some(identity.cluster), PeerPatience::Extended),
+                ])
             }
         }
     }
 
-    /// Creates an empty log for a wiped member, which the next start repairs. The note is written
-    /// first, so that a crash cannot leave a log that looks like a new member's.
-    fn prepare_repair(&self, identity: Identity) -> StartDecision {
-        let mut effects = vec![Effect::MakeDirectory, Effect::WriteWipedNote(identity.node)];
-        match self.log {
-            Some(log) if log.identity != identity => return Err(StartRefusal::IdentityMismatch),
-            Some(_) => {}
-            None => effects.push(Effect::CreateLog(identity)),
-        }
-        effects.push(exit(Some(StartRefusal::Wiped(identity.node)), ExitAction::Repair));
-        Ok(effects)
+    fn on_probed(&mut self, peers: Vec<ProbedPeer>) -> StartDecision {
+        let decision = match mem::replace(&mut self.stage, StartStage::None) {
+            StartStage::Converting(earlier, logged) => {
+                self.convert_or_wait(peers, &earlier, logged)
+            }
+            StartStage::Bootstrapping(initial) => peer_versions::decide_bootstrap(&peers)
+                .map(|mixed_version| self.bootstrap_or_join(&initial, mixed_version)),
+            StartStage::Joining(initial) => peer_versions::decide_join(&peers)
+                .map(|mixed_version| self.bootstrap_or_join(&initial, mixed_version)),
+            StartStage::CheckingReleases(known_outdated) => {
+                self.check_releases(&peers, known_outdated)
+            }
+            stage => unreachable!("probe results are unexpected in stage {stage:?}"),
+        };
+        decision.map_err(|reason| StartRefusal::IncompatiblePeers(reason.to_string()))
     }
+
+    // 5. Without data: create it.
 
     /// Returns the effects that bootstrap or join a cluster. The cluster is mixed if
     /// `mixed_version` is set.
@@ -498,10 +493,12 @@ impl Lifecycle {
         }
         // Create the log last: a log without an engine means that the engine was lost, and a member
         // with a log does not probe its peers again.
-        let mut effects = vec![Effect::MakeDirectory, Effect::CreateEngine];
+        let mut effects = self.make_directory();
+        let before_engine = effects.len();
+        effects.push(Effect::CreateEngine);
         effects.extend(mixed_version.map(Effect::EnableMixedMode));
         if self.log.is_none() {
-            let at = if injected_bug!(LogCreatedFirst) { 1 } else { effects.len() };
+            let at = if injected_bug!(LogCreatedFirst) { before_engine } else { effects.len() };
             effects.insert(at, Effect::CreateLog(initial.identity));
         }
         if !self.flags.joins_existing {
@@ -509,73 +506,36 @@ impl Lifecycle {
         }
         self.needs_corruption_check = false;
         let ignores_peers = !self.flags.joins_existing && !self.flags.has_volatile_log;
-        effects.push(Effect::Run {
-            peers: initial.peers(),
-            is_restarted: false,
-            ignores_peers,
-            forces_cluster: false,
-        });
+        let peers = initial.peers();
+        effects.push(Effect::Run(RunOptions { peers, ignores_peers, ..RunOptions::default() }));
         effects
     }
 
-    fn journal_search(&mut self) -> &mut JournalSearch {
-        let StartStage::SearchingJournal(search) = &mut self.stage else {
-            unreachable!("the member must be in the `SearchingJournal` stage")
-        };
-        search
-    }
-
-    fn on_local_copy_opened(&mut self, cluster: Option<ClusterId>, has_state: bool) -> Vec<Effect> {
-        self.journal_search().local_copy = Some((cluster, has_state));
-        let Some(journal_cluster) = self.journal_search().journal_cluster else {
-            return vec![Effect::ReadHead];
-        };
-        self.needs_corruption_check &= has_state;
-        let run = Effect::Run {
-            peers: Vec::new(),
-            is_restarted: has_state,
-            ignores_peers: false,
-            forces_cluster: false,
-        };
-        vec![Effect::ResumeLocalCopy(journal_cluster), run]
-    }
-
-    /// Handles the journal's response. Like a member without a quorum, this waits indefinitely
-    /// while the fault is transient.
-    fn on_journal_result(&mut self, result: Result<Option<ClusterId>, Fault>) -> StartDecision {
-        let joins = self.flags.joins_existing;
-        let search = self.journal_search();
-        let local_cluster = search.local_copy.and_then(|(cluster, _)| cluster);
-        match result {
-            Ok(Some(journal_cluster)) => {
-                search.journal_cluster = Some(journal_cluster);
-                Ok(match search.local_copy {
-                    Some((cluster, has_state)) => self.on_local_copy_opened(cluster, has_state),
-                    None => vec![Effect::OpenLocalCopy],
-                })
-            }
-            Ok(None) if joins || local_cluster.is_some() => {
-                Err(StartRefusal::NotInJournal { local_cluster })
-            }
-            Ok(None) => {
-                search.create_attempts += 1;
-                let pause =
-                    (search.create_attempts > 1).then_some(Effect::Pause(JOURNAL_RETRY_DELAY));
-                Ok(pause.into_iter().chain([Effect::CreateCluster]).collect())
-            }
-            Err(fault) if matches!(fault.kind, FaultKind::Damaged | FaultKind::Refused) => {
-                Err(StartRefusal::Journal(fault))
-            }
-            Err(fault) => {
-                if search.failures.is_multiple_of(ATTEMPTS_PER_LOG_LINE) {
-                    warn!("error" = %fault, "waiting for the journal");
-                }
-                search.failures += 1;
-                self.wait_reason = Some(WaitReason::Journal(Some(fault.kind)));
-                Ok(vec![Effect::Pause(JOURNAL_RETRY_DELAY), Effect::ReadHead])
-            }
+    /// Creates an empty log for a wiped member, which the next start repairs. The marker is written
+    /// first, so that a crash cannot leave a log that looks like a new member's.
+    fn prepare_repair(&self, identity: Identity) -> StartDecision {
+        let mut effects = self.make_directory();
+        effects.push(Effect::Save(StartRecord::Wiped(identity.node)));
+        match self.log {
+            Some(log) if log.identity != identity => return Err(StartRefusal::IdentityMismatch),
+            Some(_) => {}
+            None => effects.push(Effect::CreateLog(identity)),
         }
+        effects.push(exit(Some(StartRefusal::Wiped(identity.node)), ExitAction::Repair));
+        Ok(effects)
     }
+
+    fn make_directory(&self) -> Vec<Effect> {
+        let mut effects = vec![Effect::MakeDirectory];
+        // An operator may have deleted only the log and the engine of a previous member.
+        if self.log.is_none() {
+            effects
+                .extend([StartRecord::NoHighWaterMark, StartRecord::NoTimeline].map(Effect::Save));
+        }
+        effects
+    }
+
+    // 6 and 7. Run, and serve. `failure.rs` decides what follows a failure.
 
     /// Returns the effects that follow the start of the member's threads.
     ///
@@ -590,6 +550,7 @@ impl Lifecycle {
             (self.needs_corruption_check && !self.flags.has_journal).then_some(Effect::CheckData)
         };
         let mut effects = self.record_start(view);
+        effects.extend(self.is_repaired.then_some(Effect::LogRepair));
         effects.extend(self.record_first_revision(view));
         effects.extend(
             before_serving.into_iter().chain([Effect::ServePeers]).chain(self.start_monitor()),
@@ -603,20 +564,24 @@ impl Lifecycle {
             self.wait_reason = Some(WaitReason::for_running(view, self.flags, self.force_token()));
             return self.check_removal(view).into_iter().chain([Effect::AwaitJoining]).collect();
         }
-        if !view.is_mixed && !matches!(self.stage, StartStage::Running(true)) {
+        let mut effects = Vec::new();
+        if view.is_mixed || matches!(self.stage, StartStage::Running(true)) {
+            // Probe all peers, because a member can join before its transport has connected to each
+            // of them.
+            self.stage = StartStage::CheckingReleases(view.outdated_etcd);
+            if view.is_auth_enabled {
+                let cluster = Some(view.identity.cluster);
+                effects.push(Effect::Probe(view.peers(), cluster, PeerPatience::Brief));
+            }
+            effects.push(Effect::CompareWithEtcd);
+        } else if self.needs_corruption_check && self.flags.has_journal {
             // With a journal, the corruption check runs only after joining. Until then, the local
             // member list may name members that no longer exist.
-            let check = (self.needs_corruption_check && self.flags.has_journal)
-                .then_some(Effect::CheckData);
-            return check.into_iter().chain([Effect::Serve]).collect();
+            effects.push(Effect::CheckData);
         }
-        // Probe all peers, because a member can join before its transport has connected to each of
-        // them.
-        self.stage = StartStage::CheckingReleases(view.outdated_etcd);
-        let peers: Vec<Member> = view.peers();
-        let probe =
-            view.is_auth_enabled.then_some(Effect::Probe(peers, Some(view.identity.cluster)));
-        probe.into_iter().chain([Effect::CompareWithEtcd, Effect::Serve]).collect()
+        effects.extend(self.is_repaired.then_some(Effect::CommitRepair));
+        effects.extend([Effect::WritePlaceholder, Effect::Serve]);
+        effects
     }
 
     /// Checks that no peer runs an outdated etcd that enforces permissions differently from this
@@ -635,66 +600,11 @@ impl Lifecycle {
         }
         Ok(Vec::new())
     }
+}
 
-    fn on_failed(&mut self, cause: &FailureCause) -> Vec<Effect> {
-        let was_exiting =
-            matches!(mem::replace(&mut self.stage, StartStage::Exiting), StartStage::Exiting);
-        self.pending_effects.clear();
-        if let Some(effects) = self.on_monitor_stop(cause) {
-            return effects;
-        }
-        // A member without a log has no ID, so another start would only fail in the same way.
-        let may_write_note = !was_exiting && !self.is_repairing && self.contents.has_log;
-        let (note, next) =
-            if may_write_note { self.failure_policy(cause) } else { (None, ExitAction::Fail) };
-        let effects = [self.undo_force(cause), note.map(Effect::WriteNote), Some(exit(None, next))];
-        effects.into_iter().flatten().collect()
-    }
-
-    /// Returns the repair marker to leave for the next start, and what the process does next.
-    fn failure_policy(&self, cause: &FailureCause) -> (Option<RepairMarker>, ExitAction) {
-        let flags = self.flags;
-        let repair_if = |repairs: bool| if repairs { ExitAction::Repair } else { ExitAction::Fail };
-        match cause {
-            FailureCause::Stopped(StopReason::Removed) if flags.has_journal => {
-                (None, ExitAction::Rejoin)
-            }
-            FailureCause::Stopped(StopReason::Removed) if flags.autopilot => {
-                (Some(RepairMarker::Removed), ExitAction::Rejoin)
-            }
-            FailureCause::Stopped(StopReason::Removed) => (None, ExitAction::Succeed),
-            FailureCause::Stopped(StopReason::JournalLoss(_)) => (None, ExitAction::SyncAndFail),
-            FailureCause::Stopped(StopReason::LeftOpen) if flags.can_repair() => {
-                (Some(RepairMarker::PeersAreEtcddOnly), ExitAction::Repair)
-            }
-            // A freshly restored member gets no note, because a repair would undo the restore. The
-            // restored data is the data to keep once the old cluster's members have stopped.
-            FailureCause::Stopped(
-                StopReason::LostAcknowledgedEntries { .. }
-                | StopReason::Emptied { .. }
-                | StopReason::NotRestored(_),
-            ) if !flags.has_volatile_log && !self.log.is_some_and(LogSummary::is_restored) => {
-                (Some(RepairMarker::Outdated), repair_if(flags.should_repair()))
-            }
-            FailureCause::Stopped(StopReason::RivalLeader { .. }) => {
-                (Some(RepairMarker::Forked), ExitAction::Fail)
-            }
-            FailureCause::Stopped(StopReason::StaleLog { .. }) if flags.should_repair() => {
-                (Some(RepairMarker::BelowHighWaterMark), ExitAction::Repair)
-            }
-            FailureCause::Damage
-            | FailureCause::Stopped(StopReason::Engine(backend::Fault::Corrupt { .. })) => {
-                // Reload from the journal only once. If the journal itself is corrupt, every
-                // further copy would be corrupt too.
-                if self.is_reloaded {
-                    error!("{RELOAD_CORRUPT_ADVICE}");
-                }
-                let repairs = !self.is_reloaded && (flags.has_journal || flags.should_repair());
-                (repairs.then_some(RepairMarker::Damaged), repair_if(repairs))
-            }
-            FailureCause::Stopped(_) | FailureCause::Other => (None, ExitAction::Fail),
-        }
-    }
+/// Returns the effect that looks for a peer of an older release among `members`.
+fn find_older_peer(members: &[Member]) -> Effect {
+    Effect::FindOlderPeer(members.iter().flat_map(|member| member.peer_urls.clone()).collect())
 }
 
 fn exit(refusal: Option<StartRefusal>, next: ExitAction) -> Effect {

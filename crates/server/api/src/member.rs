@@ -234,7 +234,7 @@ impl Api {
 
     /// Returns the HTTP router for the peer port. It does not include the transport's own services.
     pub fn peer_router(&self) -> Router {
-        routes::peer_router(self.http.shared.clone())
+        routes::peer_router(self.http.shared.clone(), self.http.build_info.release)
     }
 
     /// Renders the body of `/metrics` for a client without a login.

@@ -193,6 +193,7 @@ impl MemberContext {
             has_journal: chosen.journal.is_some(),
             auto_repair: config.cluster.auto_repair,
             autopilot: config.cluster.autopilot.is_on,
+            has_machine_dir: config.cluster.autopilot.machine_dir.is_some(),
             autopilot_restore: config.cluster.autopilot.restores,
             force_new: false,
             initial_corrupt_check: config.initial_corrupt_check,

@@ -89,7 +89,6 @@ impl Member {
             }
         };
         let time_sampler = TimeSampler::start(&running.handle, &ctx);
-        start::write_placeholder(&ctx).await;
         let api = running.api.as_ref().expect("the member has started");
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;

@@ -1,9 +1,6 @@
 //! An HTTP client for the peer ports of other members. It fetches their member lists and their
 //! timelines, and *probes* whether they run etcd or etcdd. These requests do not need a running
 //! node, so they also work during startup.
-//!
-//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and
-//! `--force-new-cluster` starts a new one.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -13,11 +10,11 @@ use autopilot::conflicts;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use hyper::{Method, Request, StatusCode, Uri, header};
+use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use lifecycle::fencing::TimelineReport;
 use lifecycle::peer_versions::{ProbeOutcome, ProbedPeer};
-use lifecycle::{ConversionStatus, Membership};
+use lifecycle::{ConversionStatus, Membership, PeerPatience};
 use recovery::Timeline;
 use state::Member;
 use tls::http1::Connection;
@@ -41,16 +38,10 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The cluster that a probed member must belong to. Members of other clusters count as absent.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
-pub(crate) enum ProbedCluster {
+enum ProbedCluster {
     Id(ClusterId),
     /// A cluster that contains at least one of these members.
     WithAnyMember(Vec<NodeId>),
-}
-
-impl ProbedCluster {
-    pub(crate) fn with_any_member(members: &[Member]) -> Self {
-        Self::WithAnyMember(members.iter().map(|member| NodeId(member.id)).collect())
-    }
 }
 
 /// Returns the response body with which a member rejects all peer requests while it converts etcd's
@@ -98,37 +89,23 @@ impl<'a> PeerDialer<'a> {
 }
 
 /// Probes the members concurrently, to find out whether each runs etcd or etcdd.
-pub(crate) async fn probe_members(
+pub(crate) async fn probe(
     members: Vec<Member>,
-    expected: &ProbedCluster,
-    dialer: &PeerDialer<'_>,
-) -> Vec<ProbedPeer> {
-    let mut probes = Vec::new();
-    for member in members {
-        probes.push(async move {
-            let outcome = probe(&member.peer_urls, expected, dialer, dialer.timeout).await;
-            ProbedPeer { member, outcome }
-        });
-    }
-    join_all(probes).await
-}
-
-/// Like [`probe_members`], but if no member responds in time, retries with a longer timeout, and
-/// returns after the first response.
-pub(crate) async fn probe_members_to_join(
-    members: Vec<Member>,
-    cluster: ClusterId,
+    cluster: Option<ClusterId>,
+    patience: PeerPatience,
     dialer: PeerDialer<'_>,
 ) -> Vec<ProbedPeer> {
-    let expected = &ProbedCluster::Id(cluster);
+    let any_member =
+        || ProbedCluster::WithAnyMember(members.iter().map(|it| NodeId(it.id)).collect());
+    let expected = &cluster.map_or_else(any_member, ProbedCluster::Id);
     let peers = probe_members(members.clone(), expected, &dialer).await;
-    if !peers.iter().all(ProbedPeer::is_unknown) {
+    if patience == PeerPatience::Brief || !peers.iter().all(ProbedPeer::is_unknown) {
         return peers;
     }
     let dialer = &dialer.for_slow_peers(members.len());
     let probe = |member| probe_members(vec![member], expected, dialer);
-    let (mut probes, mut peers) =
-        (FuturesUnordered::from_iter(members.into_iter().map(probe)), Vec::new());
+    let mut probes = FuturesUnordered::from_iter(members.into_iter().map(probe));
+    let mut peers = Vec::new();
     while peers.iter().all(ProbedPeer::is_unknown)
         && let Some(peer) = probes.next().await
     {
@@ -137,14 +114,30 @@ pub(crate) async fn probe_members_to_join(
     peers
 }
 
-/// Like [`fetch_membership`], but if no member returns a list in time, retries with a longer
-/// timeout, and returns the first list.
-pub(crate) async fn fetch_membership_to_join(
+async fn probe_members(
+    members: Vec<Member>,
+    expected: &ProbedCluster,
+    dialer: &PeerDialer<'_>,
+) -> Vec<ProbedPeer> {
+    let mut probes = Vec::new();
+    for member in members {
+        probes.push(async move {
+            let outcome = probe_urls(&member.peer_urls, expected, dialer, dialer.timeout).await;
+            ProbedPeer { member, outcome }
+        });
+    }
+    join_all(probes).await
+}
+
+/// Returns the first non-empty member list at these URLs.
+pub(crate) async fn list_members(
     urls: &[Url],
+    patience: PeerPatience,
     dialer: PeerDialer<'_>,
 ) -> Option<Membership> {
-    if let Some(membership) = fetch_membership(urls, &dialer).await {
-        return Some(membership);
+    let membership = fetch_membership(urls, &dialer).await;
+    if membership.is_some() || patience == PeerPatience::Brief {
+        return membership;
     }
     let dialer = &dialer.for_slow_peers(urls.len());
     let mut requests =
@@ -208,7 +201,7 @@ pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option
     let fetch = async {
         let url = url.parse::<Url>().map_err(to_peer_error)?;
         let response = time::timeout(dialer.timeout, get(&url, conflicts::PATH, dialer)).await;
-        serde_json::from_slice(&response.map_err(to_peer_error)??.0).map_err(to_peer_error)
+        serde_json::from_slice(response.map_err(to_peer_error)??.body()).map_err(to_peer_error)
     };
     fetch.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
 }
@@ -229,7 +222,7 @@ pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer
 
 /// Probes one member at its peer URLs.
 #[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]
-async fn probe(
+async fn probe_urls(
     urls: &[String],
     expected: &ProbedCluster,
     dialer: &PeerDialer<'_>,
@@ -283,7 +276,7 @@ async fn probe(
 
 /// Why an HTTP request to a peer's port fails.
 #[derive(Debug, thiserror::Error)]
-enum PeerHttpError {
+pub(crate) enum PeerHttpError {
     #[error("{0}")]
     InvalidUrl(&'static str),
     #[error("{0}")]
@@ -299,8 +292,9 @@ enum PeerHttpError {
 /// Fetches the version of a member. Fails unless the member serves etcd's peer protocol.
 async fn fetch_etcd_version(url: &Url, dialer: &PeerDialer<'_>) -> Result<String, PeerHttpError> {
     get(url, "/raft/probing", dialer).await?;
-    let (response, _) = get(url, "/version", dialer).await?;
-    let versions: serde_json::Value = serde_json::from_slice(&response).map_err(to_peer_error)?;
+    let response = get(url, "/version", dialer).await?;
+    let versions: serde_json::Value =
+        serde_json::from_slice(response.body()).map_err(to_peer_error)?;
     Ok(versions["etcdserver"].as_str().ok_or(PeerHttpError::Missing("version"))?.to_owned())
 }
 
@@ -310,17 +304,20 @@ async fn fetch_members_from(
 ) -> Result<Membership, PeerHttpError> {
     let response = time::timeout(dialer.timeout, get(url, "/members", dialer)).await;
     let timed_out = |_| PeerHttpError::Timeout { url: url.to_string(), after: dialer.timeout };
-    let (response, cluster) = response.map_err(timed_out)??;
+    let response = response.map_err(timed_out)??;
+    let cluster = response.headers().get("x-etcd-cluster-id");
+    let cluster =
+        cluster.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok()).map(ClusterId);
     let cluster = cluster.ok_or(PeerHttpError::Missing("header x-etcd-cluster-id"))?;
-    let members = serde_json::from_slice(&response).map_err(to_peer_error)?;
+    let members = serde_json::from_slice(response.body()).map_err(to_peer_error)?;
     Ok(Membership { cluster, members, first_revision: None })
 }
 
-async fn get(
+pub(crate) async fn get(
     url: &Url,
     path: &str,
     dialer: &PeerDialer<'_>,
-) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
+) -> Result<Response<Bytes>, PeerHttpError> {
     request(url, path, None, dialer).await
 }
 
@@ -330,7 +327,7 @@ async fn request(
     path: &str,
     body: Option<String>,
     dialer: &PeerDialer<'_>,
-) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
+) -> Result<Response<Bytes>, PeerHttpError> {
     match url.scheme() {
         Scheme::Http | Scheme::Https => {
             let stream = dialer.connector.connect_url(url, None).await;
@@ -351,14 +348,14 @@ async fn request(
     }
 }
 
-/// Sends a PUT request if there is a body, and a GET request otherwise. Returns the response body,
-/// and the cluster ID from the response headers.
+/// Sends a PUT request if there is a body, and a GET request otherwise. Fails unless the status is
+/// 200.
 async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     url: &Url,
     path: &str,
     body: Option<String>,
-) -> Result<(Bytes, Option<ClusterId>), PeerHttpError> {
+) -> Result<Response<Bytes>, PeerHttpError> {
     let request = Request::builder()
         .method(if body.is_some() { Method::PUT } else { Method::GET })
         .uri(path)
@@ -376,12 +373,7 @@ async fn send_request(
             status: response.status(),
         });
     }
-    let cluster = response
-        .headers()
-        .get("x-etcd-cluster-id")
-        .and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok())
-        .map(ClusterId);
-    Ok((response.into_body(), cluster))
+    Ok(response)
 }
 
 fn to_peer_error(error: impl Error + 'static) -> PeerHttpError {

@@ -1,8 +1,8 @@
 //! Drives a member's startup: executes the effects of the [`Lifecycle`] state machine until the
 //! member can serve clients.
 //!
-//! The state machine makes all decisions, which [`lifecycle::start`] lists in a table. This module
-//! and its submodules only perform the I/O.
+//! The state machine makes all decisions, and [`lifecycle::start`] lists its steps. This module only
+//! performs the I/O: [`StartupDriver::execute`] maps each effect to the function that does it.
 
 mod autopilot_effects;
 mod bootstrap;
@@ -14,40 +14,34 @@ mod errors;
 mod etcd_conversion;
 mod files;
 mod journal;
+mod older_peers;
 mod recovery_effects;
 mod repair;
 mod running;
-mod takeover;
 
 use std::sync::Arc;
 
-use config::{ClusterState, Config, Error};
+use config::{Config, Error};
+use futures_util::FutureExt;
 use host::{Handle, Incident};
-use lifecycle::fencing::TimelineRecord;
-use lifecycle::{
-    Effect, Event, ExitAction, FailureCause, Lifecycle, RepairMarker, StartRefusal, StopReason,
-};
+use lifecycle::{Effect, Event, FailureCause, Lifecycle, RunOptions, StartRefusal, StopReason};
 use listen::BoundSockets;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use tracing::warn;
+use units::Index;
 
 use self::early_peer_port::EarlyPeerPort;
 use self::etcd_conversion::InPlaceConversion;
-pub(crate) use self::etcd_conversion::write_placeholder;
 use self::files::StartupStorage;
-use self::recovery_effects::{ask_source_cluster, check_quorum_lost, find_timelines};
 pub(crate) use self::running::RunningMember;
 use crate::context::{MemberContext, run_blocking};
 use crate::failure::{MemberExit, MemberFailure};
-use crate::peer_client::{self, ProbedCluster};
+use crate::peer_client;
 use crate::serving::{MemberServers, log_lines};
 
-/// The error for a member with `--machine-dir` that finds an etcd data directory. etcd does not
-/// maintain the registry (the autopilot's replicated state, including certificate revocations), so
-/// a conversion would lose it.
-const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its etcdutl, so \
-     revoked certificates would be valid again; restore the snapshot with etcdd's etcdutl";
+/// File I/O for one effect, which runs on a blocking thread.
+type DiskWork = Box<dyn FnOnce(&mut StartupStorage, &MemberContext) -> Result<Event, Error> + Send>;
 
 /// Executes startup effects, and holds the resources that they have opened so far.
 struct StartupDriver<'a> {
@@ -58,7 +52,6 @@ struct StartupDriver<'a> {
     /// The configuration, with `initial_cluster` set to the members that discovery has found.
     discovered_config: Config,
     storage: Arc<Mutex<StartupStorage>>,
-    is_repaired: bool,
     running: Option<RunningMember>,
 }
 
@@ -69,7 +62,6 @@ pub(crate) async fn run(
     peer_listeners: BoundSockets,
     servers: &mut MemberServers,
 ) -> Result<(RunningMember, Lifecycle), MemberExit> {
-    takeover::run(ctx).await?;
     let mut driver = StartupDriver {
         ctx,
         servers,
@@ -77,29 +69,23 @@ pub(crate) async fn run(
         conversion: None,
         discovered_config: ctx.config.clone(),
         storage: Arc::default(),
-        is_repaired: false,
         running: None,
     };
-    let recovery_inputs = run_blocking(ctx, recovery_effects::load_recovery_inputs).await?;
-    let (mut lifecycle, mut event) =
-        (Lifecycle::new(ctx.start_flags()).with_recovery(recovery_inputs), Event::Done);
+    let mut lifecycle = Lifecycle::new(ctx.start_flags());
+    let mut event = Event::Done;
     let exit = loop {
-        let effect = lifecycle.next(event);
-        match effect {
-            Effect::Serve => {
-                let running = driver.running.expect("the member runs");
-                if driver.is_repaired {
-                    Box::pin(running.handle.record_repair()).await;
-                }
-                return Ok((running, lifecycle));
-            }
+        let result = match lifecycle.next(event) {
+            Effect::Serve => return Ok((driver.running.expect("the member runs"), lifecycle)),
             Effect::Exit { refusal, next } => {
                 let refusal = refusal.expect("`handle_failure` handles exits after a failure");
                 break MemberExit { error: errors::from_refusal(refusal, ctx), next };
             }
-            _ => driver.servers.set_wait_reason(lifecycle.wait_reason()),
-        }
-        event = match driver.execute(effect).await {
+            effect => {
+                driver.servers.set_wait_reason(lifecycle.wait_reason());
+                driver.execute(effect).await
+            }
+        };
+        event = match result {
             Ok(event) => event,
             Err(failure) => {
                 let handle = driver.running.as_ref().map(|running| &running.handle);
@@ -111,11 +97,7 @@ pub(crate) async fn run(
     if let Some(conversion) = driver.conversion.take() {
         conversion.cancel().await;
     }
-    if let Some(running) = &driver.running
-        && matches!(exit.next, ExitAction::Rejoin | ExitAction::SyncAndFail | ExitAction::Force)
-    {
-        // Stopping releases the locks for the next start. It also syncs the engine, which is the
-        // only durable state of a member with `--consensus=journal`.
+    if let Some(running) = driver.running.filter(|_| exit.next.needs_graceful_stop()) {
         running.handle.stop().await;
     }
     Err(exit)
@@ -144,8 +126,9 @@ pub(crate) fn handle_failure(
                 event = Event::DataMeasured(extent.and_then(files::extent_or_warn));
                 continue;
             }
-            Effect::WriteNote(note) => write_repair_note(ctx, note, &failure),
-            effect => recovery_effects::save_record(ctx, effect),
+            Effect::WriteMarker(marker) => ctx.data.write_repair_marker(marker, &failure.message()),
+            Effect::Save(record) => files::save_record(ctx, record),
+            effect => unreachable!("{effect:?} does not follow a failure"),
         };
         event = match write_result {
             Ok(()) => Event::Done,
@@ -157,120 +140,142 @@ pub(crate) fn handle_failure(
     }
 }
 
-/// Writes a repair marker: a file from which the next start reads why the member has failed.
-fn write_repair_note(
-    ctx: &MemberContext,
-    note: RepairMarker,
-    failure: &MemberFailure,
-) -> Result<(), datadir::Error> {
-    // A wiped member may have bootstrapped a new timeline (cluster history). That timeline has no
-    // data worth keeping. Clear its record, so that a repair can copy the data from peers on the
-    // real timeline.
-    if matches!(
-        failure,
-        MemberFailure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_))
-    ) {
-        ctx.recovery_files().set_timeline(&TimelineRecord::default())?;
-    }
-    ctx.data.write_repair_marker(note, &failure.message())
-}
-
 impl StartupDriver<'_> {
     async fn execute(&mut self, effect: Effect) -> Result<Event, MemberFailure> {
         let ctx = self.ctx;
-        match effect {
-            Effect::Pause(delay) => sleep(delay).await,
-            Effect::Probe(members, cluster) => {
-                let expected = cluster
-                    .map_or_else(|| ProbedCluster::with_any_member(&members), ProbedCluster::Id);
-                return Ok(Event::Probed(
-                    peer_client::probe_members(members, &expected, &ctx.dialer()).await,
-                ));
+        let port = &mut self.peer_port;
+        Ok(match effect {
+            Effect::Pause(delay) => sleep(delay).map(done).await,
+
+            // 1. Take over the directory.
+            Effect::CheckLock => self.on_disk(|_, ctx| Ok(files::check_lock(ctx))).await?,
+            Effect::LoadRecords => self.on_disk(|_, ctx| files::load_records(ctx)).await?,
+
+            // 2. Ask the peers whether the member may start.
+            Effect::QueryPeers { timelines, releases } => {
+                recovery_effects::query_peers(ctx, timelines, releases).await?
             }
-            Effect::ProbeToJoin(members, cluster) => {
-                let probed =
-                    peer_client::probe_members_to_join(members, cluster, ctx.dialer()).await;
-                return Ok(Event::Probed(probed));
+            Effect::FindOlderPeer(urls) => {
+                older_peers::find(ctx, urls).await.map_or(Event::Done, Event::OlderPeerFound)
             }
-            Effect::FindTimelines(urls) => return Ok(find_timelines(ctx, urls).await?),
-            Effect::AskSourceCluster(urls) => return Ok(ask_source_cluster(ctx, urls).await),
-            Effect::CheckQuorumLost => return Ok(check_quorum_lost(ctx).await),
-            Effect::LogForce(old_commit) => {
-                log_lines::forced_new_cluster(&self.running().handle, old_commit)
+            Effect::CheckQuorumLost => recovery_effects::check_quorum_lost(ctx).await,
+            Effect::MeasureData(index) => {
+                self.on_disk(move |_, ctx| Ok(files::measure_data(ctx, index))).await?
             }
-            Effect::StartMonitor(force) => self.running().start_monitor(ctx, force)?,
-            Effect::BeginConversion => return self.begin_conversion().await,
+            Effect::Save(record) => {
+                self.write(|_, ctx| Ok(files::save_record(ctx, record)?)).await?
+            }
+
+            // 3. Open the data.
+            Effect::Inspect => self.on_disk(|_, ctx| files::inspect(ctx)).await?,
+            Effect::Repair => repair::run(ctx, port.take_sockets().await?).await.map(done)?,
+            Effect::Open => self.on_disk(StartupStorage::open).await?,
+            Effect::OpenEngine => self.on_disk(StartupStorage::open_engine).await?,
+            Effect::AskSourceCluster(urls) => recovery_effects::ask_source_cluster(ctx, urls).await,
+            Effect::BeginConversion => self.begin_conversion().await?,
             Effect::AnnounceStatus(status) => {
-                self.peer_port.announce_conversion(status, ctx.security.peers.as_ref())?;
+                port.announce_conversion(status, ctx.security.peers.as_ref()).map(done)?
             }
-            Effect::Convert(decision) => {
-                self.conversion.take().expect("it is in progress").complete(decision).await?;
+            Effect::Convert(peers) => self
+                .conversion
+                .take()
+                .expect("it is in progress")
+                .complete(peers)
+                .await
+                .map(done)?,
+            Effect::OpenLocalCopy => self.on_disk(StartupStorage::open_local_copy).await?,
+            Effect::ReadHead => journal::read_head(ctx).await?,
+            Effect::CreateCluster => journal::create_cluster(ctx).await?,
+            Effect::ResumeLocalCopy(id) => self.write(move |it, _| it.resume_copy(id)).await?,
+
+            // 4. Without data: find the cluster.
+            Effect::ResolveInitialCluster => self.resolve_initial_cluster().await?,
+            Effect::FetchMembers(patience) => {
+                let urls = bootstrap::other_peer_urls(&self.discovered_config);
+                Event::MembersListed(peer_client::list_members(&urls, patience, ctx.dialer()).await)
             }
-            Effect::Repair => {
-                repair::run(ctx, self.peer_port.take_sockets().await?).await?;
-                self.is_repaired = true;
-            }
-            Effect::RunDiscoveryRound(_)
-            | Effect::RequestJoin(_)
-            | Effect::ListBackups
-            | Effect::GenerateIds(_)
-            | Effect::Restore(_) => {
-                return Ok(autopilot_effects::execute(ctx, &mut self.peer_port, effect).await?);
-            }
-            Effect::ResolveInitialCluster => return self.discover().await,
-            Effect::FetchMembers => return Ok(self.fetch_members().await),
             Effect::MatchMembers(membership) => {
-                return Ok(bootstrap::match_members(&self.discovered_config, membership).await);
+                bootstrap::match_members(&self.discovered_config, membership).await
             }
-            Effect::ReadHead => return Ok(journal::read_head(ctx).await?),
-            Effect::CreateCluster => return Ok(journal::create_cluster(ctx).await?),
-            Effect::Run { peers, is_restarted, ignores_peers, forces_cluster: force } => {
-                let take = move |storage: &mut StartupStorage, ctx: &MemberContext| {
-                    storage.take_for_run(ctx, &peers, is_restarted, force)
-                };
-                let (storage, port) =
-                    (self.with_storage(take).await?, self.peer_port.take_sockets().await?);
-                return Ok(self
-                    .set_running(RunningMember::start(ctx, storage, port, ignores_peers).await?));
+            Effect::Probe(members, cluster, patience) => {
+                Event::Probed(peer_client::probe(members, cluster, patience, ctx.dialer()).await)
             }
+            Effect::ReadIdentity => {
+                self.on_disk(|_, ctx| Ok(Event::IdentityRead(ctx.open_log()?.identity))).await?
+            }
+            Effect::RunDiscoveryRound(data) => autopilot_effects::discover(ctx, port, data).await?,
+            Effect::RequestJoin(address) => autopilot_effects::request_join(ctx, &address).await,
+            Effect::ListBackups => autopilot_effects::list_backups(&ctx.config).await,
+            Effect::CheckChartMark => autopilot_effects::check_chart_mark(&ctx.config).await,
+            Effect::GenerateIds(members) => autopilot_effects::generate_ids(ctx, port, members)?,
+            Effect::Restore(members) => {
+                autopilot_effects::restore(ctx, port, &members).await.map(done)?
+            }
+            Effect::SetAside(why) => self.write(move |it, ctx| it.set_aside(ctx, why)).await?,
+
+            // 5. Without data: create it.
+            Effect::MakeDirectory => {
+                self.write(|_, ctx| Ok(ctx.data.create(&ctx.chosen.stores)?)).await?
+            }
+            Effect::CreateEngine => self.write(|it, ctx| it.engine(ctx).map(drop)).await?,
+            Effect::EnableMixedMode(version) => {
+                self.write(move |it, ctx| it.enable_mixed_mode(ctx, version)).await?
+            }
+            Effect::CreateLog(ids) => self.write(move |it, ctx| it.create_log(ctx, ids)).await?,
+            Effect::Bootstrap(members) => self.write(move |it, _| it.bootstrap(&members)).await?,
+
+            // 6. Run.
+            Effect::Run(options) => self.run_member(options).await?,
+            Effect::LogForce(commit) => self.log_force(commit),
+            Effect::LogRepair => self.log_repair(),
+            Effect::CheckData => corruption::check(self.handle()).await.map(done)?,
+            Effect::ServePeers => self.serve_peers().map(done)?,
+            Effect::StartMonitor(force) => self.running().start_monitor(ctx, force).map(done)?,
+            Effect::AwaitJoining => self.running().await_joining().await?,
             Effect::StopAsRemoved => return Err(MemberFailure::Stopped(StopReason::Removed)),
-            Effect::WritePlaceholder => write_placeholder(ctx).await,
-            Effect::CheckData => corruption::check(&self.running().handle).await?,
-            Effect::ServePeers => self.serve_peers()?,
-            Effect::AwaitJoining => return self.running().await_joining().await,
-            Effect::CompareWithEtcd => self.running().compare_with_etcd().await?,
-            effect => {
-                return Ok(self.with_storage(|storage, ctx| storage.execute(ctx, effect)).await?);
+
+            // 7. Serve.
+            Effect::CompareWithEtcd => self.running().compare_with_etcd().await.map(done)?,
+            Effect::CommitRepair => self.handle().record_repair().map(done).await,
+            Effect::WritePlaceholder => etcd_conversion::write_placeholder(ctx).map(done).await,
+            Effect::Serve | Effect::WriteMarker(_) | Effect::Exit { .. } => {
+                unreachable!("`run` and `handle_failure` execute {effect:?}")
             }
-        }
-        Ok(Event::Done)
+        })
     }
 
     async fn begin_conversion(&mut self) -> Result<Event, MemberFailure> {
-        if self.ctx.config.cluster.autopilot.machine_dir.is_some() {
-            return Err(Error::Bootstrap(REGISTRY_LOST_ERROR.into()).into());
-        }
         let (event, conversion) = InPlaceConversion::start(self.ctx)?.wait_for_members().await?;
         self.conversion = conversion;
         Ok(event)
     }
 
-    async fn discover(&mut self) -> Result<Event, MemberFailure> {
+    async fn resolve_initial_cluster(&mut self) -> Result<Event, MemberFailure> {
         self.discovered_config = discovery::discover(self.ctx).await?;
-        Ok(Event::InitialClusterResolved(
-            bootstrap::initial_cluster(&self.discovered_config).await?,
-        ))
+        let initial = bootstrap::initial_cluster(&self.discovered_config).await?;
+        Ok(Event::InitialClusterResolved(initial))
     }
 
-    /// Fetches the member list from a peer. A bootstrap member does not wait for slow peers,
-    /// because it can start without the list.
-    async fn fetch_members(&mut self) -> Event {
-        let (urls, dialer) =
-            (bootstrap::other_peer_urls(&self.discovered_config), self.ctx.dialer());
-        Event::MembersListed(match self.ctx.config.initial_cluster_state {
-            ClusterState::Existing => peer_client::fetch_membership_to_join(&urls, dialer).await,
-            ClusterState::New => peer_client::fetch_membership(&urls, &dialer).await,
-        })
+    async fn run_member(&mut self, options: RunOptions) -> Result<Event, MemberFailure> {
+        let ignores_peers = options.ignores_peers;
+        let storage = Arc::clone(&self.storage);
+        let take = move |ctx: &MemberContext| storage.lock().take_for_run(ctx, &options);
+        let storage = run_blocking(self.ctx, take).await?;
+        let port = self.peer_port.take_sockets().await?;
+        let running = RunningMember::start(self.ctx, storage, port, ignores_peers).await?;
+        Ok(Event::Running(self.running.insert(running).view()))
+    }
+
+    fn log_force(&mut self, previous_commit: Index) -> Event {
+        log_lines::forced_new_cluster(self.handle(), previous_commit);
+        Event::Done
+    }
+
+    fn log_repair(&mut self) -> Event {
+        let handle = self.handle();
+        let repaired = Incident::Repaired(handle.identity().node);
+        handle.record_incident(&repaired, "its data was lost, outdated or damaged at its start");
+        Event::Done
     }
 
     fn serve_peers(&mut self) -> Result<(), MemberFailure> {
@@ -280,25 +285,39 @@ impl StartupDriver<'_> {
         Ok(())
     }
 
-    async fn with_storage<T: Send + 'static>(
+    /// Runs file I/O that has a result.
+    fn on_disk(
         &mut self,
-        work: impl FnOnce(&mut StartupStorage, &MemberContext) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
-        let storage = Arc::clone(&self.storage);
-        run_blocking(self.ctx, move |ctx| work(&mut storage.lock(), ctx)).await
+        work: impl FnOnce(&mut StartupStorage, &MemberContext) -> Result<Event, Error> + Send + 'static,
+    ) -> impl Future<Output = Result<Event, Error>> {
+        run_on_disk(self.ctx, Arc::clone(&self.storage), Box::new(work))
     }
 
-    fn set_running(&mut self, running: RunningMember) -> Event {
-        if self.is_repaired {
-            let repaired = Incident::Repaired(running.handle.identity().node);
-            running
-                .handle
-                .record_incident(&repaired, "its data was lost, outdated or damaged at its start");
-        }
-        Event::Running(self.running.insert(running).view())
+    /// Runs file I/O that reports [`Event::Done`].
+    fn write(
+        &mut self,
+        work: impl FnOnce(&mut StartupStorage, &MemberContext) -> Result<(), Error> + Send + 'static,
+    ) -> impl Future<Output = Result<Event, Error>> {
+        self.on_disk(|storage, ctx| work(storage, ctx).map(|()| Event::Done))
     }
 
     fn running(&mut self) -> &mut RunningMember {
         self.running.as_mut().expect("the member runs")
     }
+
+    fn handle(&mut self) -> &Handle {
+        &self.running().handle
+    }
+}
+
+async fn run_on_disk(
+    ctx: &Arc<MemberContext>,
+    storage: Arc<Mutex<StartupStorage>>,
+    work: DiskWork,
+) -> Result<Event, Error> {
+    run_blocking(ctx, move |ctx| work(&mut storage.lock(), ctx)).await
+}
+
+fn done((): ()) -> Event {
+    Event::Done
 }

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use lifecycle::discovery::{ClusterReport, DataDirState, DiscoveryRound, MachinePresence};
 use lifecycle::{
     DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause, InitialCluster,
-    Lifecycle, LogSummary, MemberView, RepairMarker, SetAsideReason, StartFlags, StopReason,
+    Lifecycle, LogSummary, MemberView, RepairMarker, SetAsideReason, StartFlags, StartRecord,
+    StopReason,
 };
 use raftlog::Identity;
 use recovery::Timeline;
@@ -199,7 +200,7 @@ impl Fleet<'_> {
                 machine.exit();
                 return Ok(());
             }
-            Some(Effect::Run { .. }) => {
+            Some(Effect::Run(_)) => {
                 machine.is_running = true;
                 Event::Running(self.view(at))
             }
@@ -219,7 +220,8 @@ impl Fleet<'_> {
             Some(effect) => self.execute(at, effect)?,
         };
         let process = self.machines[at].process.take();
-        let mut lifecycle = process.map_or_else(|| Lifecycle::new(flags), |(it, _)| it);
+        let mut lifecycle =
+            process.map_or_else(|| Lifecycle::without_recovery(flags), |(it, _)| it);
         let effect = lifecycle.next(event);
         self.log.add(Time::ZERO, || format!("machine {at}: {effect:?}"));
         self.machines[at].process = Some((lifecycle, effect));
@@ -297,7 +299,7 @@ impl Fleet<'_> {
             }
             Effect::RequestJoin(_) => return Ok(self.add_learner(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
-            Effect::Probe(..) | Effect::ProbeToJoin(..) => return Ok(Event::Probed(Vec::new())),
+            Effect::Probe(..) => return Ok(Event::Probed(Vec::new())),
             Effect::Repair => return Ok(self.repair(at)),
             Effect::GenerateIds(bootstrap) => {
                 ensure!(!self.has_backups, "machine {at} founds an empty cluster despite backups");
@@ -318,9 +320,17 @@ impl Fleet<'_> {
             Effect::CreateEngine => files.has_engine = true,
             Effect::CreateLog(identity) => files.log = Some(identity),
             Effect::Bootstrap(_) => files.data = Some(self.cluster.clone()),
-            Effect::WriteNote(note) => files.note = Some(note),
-            Effect::WriteWipedNote(_) => files.note = Some(RepairMarker::Outdated),
-            Effect::MakeDirectory | Effect::Pause(_) | Effect::ServePeers => {}
+            Effect::WriteMarker(note) => files.note = Some(note),
+            Effect::Save(StartRecord::Wiped(_)) => files.note = Some(RepairMarker::Outdated),
+            Effect::CheckChartMark
+            | Effect::CommitRepair
+            | Effect::FindOlderPeer(_)
+            | Effect::LogRepair
+            | Effect::MakeDirectory
+            | Effect::Pause(_)
+            | Effect::Save(_)
+            | Effect::ServePeers
+            | Effect::WritePlaceholder => {}
             effect => unreachable!("no start with the autopilot has {effect:?}"),
         }
         Ok(Event::Done)

@@ -1,10 +1,6 @@
-//! The startup steps of a member with `--autopilot`, the mode in which a cluster manages its own
-//! membership.
-//!
-//! In each *discovery round*, the member queries the other machines, and then decides whether to
-//! bootstrap, join or restore a cluster. The rules are in [`discovery`](crate::discovery). A
-//! [`RepairMarker`] is a marker file that an earlier run has left. To *set aside* the member's
-//! files is to move them out of the way, so that it starts empty.
+//! Step 4 of a start with `--autopilot`. In each *discovery round*, the member queries the other
+//! machines, and then decides whether to bootstrap, join or restore a cluster. The rules are in
+//! [`discovery`](crate::discovery).
 
 use alloc::string::String;
 use alloc::vec;
@@ -17,7 +13,7 @@ use tracing::info;
 use super::{Lifecycle, StartDecision, StartStage, exit};
 use crate::discovery::{DataDirState, DiscoveryRound, JoinDecision};
 use crate::effect::{Effect, ExitAction, SetAsideReason, StartRefusal};
-use crate::facts::{DataDirContents, MemberView, RepairMarker};
+use crate::facts::{DataDirContents, InitialCluster, MemberView, RepairMarker};
 use crate::wait::WaitReason;
 
 /// The delay between discovery rounds. It is shorter than an election, so it barely delays a
@@ -34,10 +30,16 @@ const BACKUPS_EXIST_REASON: &str = "an operator: all founders are empty, but --b
      backups; set --autopilot-restore to continue from them, or choose another target for a new \
      cluster";
 
+/// The wait reason if the flags say that the cluster exists.
+const EXISTING_STATE_REASON: &str = "an operator: all founders are empty, but \
+     --initial-cluster-state is existing; bring the data back, restore a backup, or set it to new \
+     for an empty cluster";
+
 impl Lifecycle {
     /// Returns whether discovery must run before the data is opened. The cluster may have replaced
     /// this member, and a repair would then wait for its peers forever.
-    pub(super) fn needs_discovery(&self, contents: &DataDirContents) -> bool {
+    pub(super) fn needs_discovery(&self) -> bool {
+        let contents = &self.contents;
         self.flags.autopilot
             && contents.has_log
             && !matches!(contents.repair_marker, Some((RepairMarker::Forked, _)))
@@ -83,16 +85,16 @@ impl Lifecycle {
                 round.is_member_removed(identity).then_some(Effect::StopAsRemoved),
             ));
         }
-        let (dir_state, note) =
-            (self.dir_state(), self.contents.repair_marker.as_ref().map(|(note, _)| *note));
+        let (dir_state, marker) =
+            (self.dir_state(), self.contents.repair_marker.as_ref().map(|(marker, _)| *marker));
         Ok(match round.decide(dir_state) {
-            JoinDecision::Continue => return self.on_inspected(self.contents.clone()),
+            JoinDecision::Continue => return self.open_data(),
             // Do not wait, because the cluster may need this member for its quorum. If the repair
             // fails, the member falls back to its old engine.
             JoinDecision::Wait(_)
-                if note == Some(RepairMarker::Damaged) && dir_state != DataDirState::Engine =>
+                if marker == Some(RepairMarker::Damaged) && dir_state != DataDirState::Engine =>
             {
-                return self.on_inspected(self.contents.clone());
+                return self.open_data();
             }
             JoinDecision::Wait(reason) => self.retry_discovery(reason),
             JoinDecision::JoinAsLearner(address) => {
@@ -105,7 +107,7 @@ impl Lifecycle {
             // This member was wiped, and `--force-new-cluster` on another member removed it before
             // it had received any data.
             JoinDecision::ExitAsRemoved
-                if note == Some(RepairMarker::Outdated) && round.has_missed_recovery() =>
+                if marker == Some(RepairMarker::Outdated) && round.has_missed_recovery() =>
             {
                 self.set_aside(SetAsideReason::Replaced)
             }
@@ -124,25 +126,32 @@ impl Lifecycle {
         })
     }
 
-    /// Bootstraps an empty cluster if there is no backup. Otherwise restores the backup if
-    /// `--autopilot-restore` allows that, or waits for an operator.
+    /// Restores a backup if `--autopilot-restore` allows that, or bootstraps an empty cluster.
+    ///
+    /// A first start and the loss of all disks look the same on the disks, so only a record outside
+    /// them tells the two apart: a backup, a flag, or the Helm chart's mark on its headless Service.
+    /// With any of them, the member waits for an operator instead of bootstrapping.
     pub(super) fn bootstrap_or_restore(&mut self, has_backups: bool) -> Vec<Effect> {
         let StartStage::Discovering(_, members) = &mut self.stage else {
             unreachable!("backups are listed only during discovery")
         };
         let members = mem::take(members);
-        if !has_backups {
-            info!(
-                "reason" = "all founders are empty, and there is no backup",
-                "founding a cluster"
-            );
-            vec![Effect::GenerateIds(members)]
-        } else if self.flags.autopilot_restore {
-            info!("reason" = "all founders are empty", "restoring a backup");
-            vec![Effect::Restore(members), Effect::Inspect]
-        } else {
-            self.retry_discovery(BACKUPS_EXIST_REASON.into())
+        match has_backups {
+            true if self.flags.autopilot_restore => {
+                info!("reason" = "all founders are empty", "restoring a backup");
+                vec![Effect::Restore(members), Effect::Inspect]
+            }
+            true => self.retry_discovery(BACKUPS_EXIST_REASON.into()),
+            false if self.flags.joins_existing => {
+                self.retry_discovery(EXISTING_STATE_REASON.into())
+            }
+            false => vec![Effect::CheckChartMark, Effect::GenerateIds(members)],
         }
+    }
+
+    pub(super) fn on_ids_generated(&mut self, initial: &InitialCluster) -> Vec<Effect> {
+        info!("reason" = "all founders are empty, and there is no backup", "founding a cluster");
+        self.bootstrap_or_join(initial, None)
     }
 
     /// Returns the effects that move the member's files aside, and inspect the directory again.

@@ -1,10 +1,6 @@
-//! The startup steps that force a new cluster or fence the member. The rules are in
-//! [`force`](crate::force) and [`fencing`](crate::fencing).
-//!
-//! A *timeline* identifies one history of a cluster. A *forced start* (`--force-new-cluster`)
-//! removes all other members, and starts a new timeline, as a snapshot restore does. The resulting
-//! cluster is a *successor* of the old one. A member that finds a successor is *fenced*: it refuses
-//! to start.
+//! Step 2 of a start, which forces a new cluster, fences the member, or finds a peer of an older
+//! release. The rules are in [`force`](crate::force) and [`fencing`](crate::fencing). The second
+//! half of this file records a forced start once the member runs.
 //!
 //! A start with the flag stores a token in the [`ForceRecord`]. A later start that finds the token
 //! treats the flag as a possible leftover, and does not force immediately.
@@ -17,8 +13,8 @@ use alloc::{format, vec};
 use recovery::TimelineId;
 use tracing::warn;
 
-use super::{Lifecycle, PROBE_INTERVAL, exit};
-use crate::effect::{Effect, ExitAction, FailureCause, StartRefusal};
+use super::{Lifecycle, PROBE_INTERVAL, StartDecision, exit};
+use crate::effect::{Effect, ExitAction, FailureCause, RunOptions, StartRecord, StartRefusal};
 use crate::facts::{LogSummary, MemberView};
 use crate::fencing::{DataExtent, TimelineRecord, TimelineReport, log_conflict};
 use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart, RecoveryInputs};
@@ -27,31 +23,20 @@ use crate::stop::StopReason;
 use crate::wait::WaitReason;
 
 impl Lifecycle {
-    /// Enables forced starts and fencing. The inputs decide
+    /// Decides whether this start forces a new cluster, which sets
     /// [`StartFlags::force_new`](crate::StartFlags::force_new).
-    #[must_use]
-    pub fn with_recovery(mut self, inputs: RecoveryInputs) -> Self {
-        // With `--consensus=journal`, an external database holds the only history, so forcing and
-        // fencing do not apply.
+    pub(super) fn on_records_loaded(&mut self, inputs: RecoveryInputs) -> StartDecision {
+        // A journal holds the only history, so forcing and fencing do not apply.
         if self.flags.has_journal {
-            return self;
+            return Ok(Vec::new());
         }
         let has_autopilot = self.flags.autopilot;
-        let (timing, next_record) = match inputs.decide(has_autopilot) {
-            Ok(decided) => decided,
-            Err(refusal) => {
-                self.pending_effects =
-                    [exit(Some(StartRefusal::Force(refusal)), ExitAction::Fail)].into();
-                return self;
-            }
-        };
+        let (timing, next_record) = inputs.decide(has_autopilot).map_err(StartRefusal::Force)?;
         self.flags.force_new = timing == ForceTiming::Immediately;
         self.flags.autopilot &= !self.flags.force_new;
         self.force_plan =
             Some(ForcePlan { inputs, timing, next_record, is_forcing: false, has_autopilot });
-        let effects = self.check_for_successors();
-        effects.into_iter().rev().for_each(|step| self.pending_effects.push_front(step));
-        self
+        Ok(self.check_for_successors())
     }
 
     /// Returns the effects that look for a successor. This also runs with `--force-new-cluster`,
@@ -68,11 +53,18 @@ impl Lifecycle {
         if record.fence().is_some_and(|fence| fence.restore().is_none()) {
             return self.exit_fenced(record);
         }
-        let mut urls = Vec::from_iter(record.member_urls().cloned());
+        let mut timelines = Vec::from_iter(record.member_urls().cloned());
+        // A forced start removes all peers, so their releases do not matter. Data from before
+        // timelines has no list of voters.
+        let releases = match (is_forced, record.voters.is_empty()) {
+            (true, _) => Vec::new(),
+            (false, true) => [&inputs.initial_peers[..], &inputs.machine_peers].concat(),
+            (false, false) => record.voters.clone(),
+        };
         if is_forced && record.timeline.is_unknown() {
-            urls.extend_from_slice(&inputs.initial_peers);
+            timelines.extend_from_slice(&inputs.initial_peers);
         }
-        vec![Effect::FindTimelines(urls)]
+        vec![Effect::QueryPeers { timelines, releases }]
     }
 
     pub(super) fn on_timelines_found(
@@ -96,7 +88,7 @@ impl Lifecycle {
         }
         let mut effects = Vec::new();
         if record != stored {
-            effects.push(Effect::SaveTimeline(Box::new(record.clone())));
+            effects.push(Effect::Save(StartRecord::Timeline(Box::new(record.clone()))));
         }
         // A restore replaces the data directory, and with it the token that identifies
         // `--force-new-cluster` as a leftover. So check whether a peer has already recovered the
@@ -143,7 +135,10 @@ impl Lifecycle {
         let later_starts = format!(
             "later starts treat it as a leftover without --force-new-cluster-again={token}"
         );
-        vec![Effect::SaveForce(next_record.clone()), refuse(format!("{reason}; {later_starts}"))]
+        vec![
+            Effect::Save(StartRecord::Force(next_record.clone())),
+            refuse(format!("{reason}; {later_starts}")),
+        ]
     }
 
     /// Returns the effects that make a fenced member exit. The error message says how many of the
@@ -165,7 +160,10 @@ impl Lifecycle {
         extent.into_iter().for_each(|extent| fence.count_writes(extent));
         record.set_fence(fence.clone());
         let refusal = StartRefusal::Fenced(Box::new(fence));
-        vec![Effect::SaveTimeline(Box::new(record)), exit(Some(refusal), ExitAction::Fail)]
+        vec![
+            Effect::Save(StartRecord::Timeline(Box::new(record))),
+            exit(Some(refusal), ExitAction::Fail),
+        ]
     }
 
     /// Returns the request to the [source cluster](crate::source_cluster), if this member was
@@ -186,7 +184,7 @@ impl Lifecycle {
             return self.restart_from(self.log.expect("the log is open"));
         };
         let save = (inputs.timeline != stored)
-            .then(|| Effect::SaveTimeline(Box::new(inputs.timeline.clone())));
+            .then(|| Effect::Save(StartRecord::Timeline(Box::new(inputs.timeline.clone()))));
         let wait = WaitReason::SourceCluster(url.clone());
         if !matches!(self.wait_reason, Some(WaitReason::SourceCluster(_))) {
             warn!(
@@ -214,16 +212,22 @@ impl Lifecycle {
     /// Returns the effects that run a member with existing data.
     pub(super) fn restart(&mut self, ignores_peers: bool) -> Vec<Effect> {
         let is_forced = self.flags.force_new;
-        let run = Effect::Run {
+        let run = Effect::Run(RunOptions {
             peers: Vec::new(),
             is_restarted: true,
             ignores_peers,
             forces_cluster: is_forced,
-        };
+        });
         let Some(plan) = self.force_plan.as_mut().filter(|_| is_forced) else { return vec![run] };
         plan.is_forcing = true;
         let used_ids = plan.inputs.force.used_ids.clone();
-        vec![Effect::SaveForce(ForceRecord { last_start: LastStart::Unfinished, used_ids }), run]
+        vec![
+            Effect::Save(StartRecord::Force(ForceRecord {
+                last_start: LastStart::Unfinished,
+                used_ids,
+            })),
+            run,
+        ]
     }
 
     /// Returns the effects that record the use of `--force-new-cluster`, once the member is
@@ -232,7 +236,7 @@ impl Lifecycle {
         let Some(plan) = self.force_plan.as_mut().filter(|_| !self.flags.has_volatile_log) else {
             return Vec::new();
         };
-        let save = Effect::SaveForce(plan.next_record.clone());
+        let save = Effect::Save(StartRecord::Force(plan.next_record.clone()));
         let (true, Some(log)) = (core::mem::take(&mut plan.is_forcing), self.log) else {
             return vec![save];
         };
@@ -243,7 +247,11 @@ impl Lifecycle {
         if plan.inputs.force.last_start != LastStart::Unfinished {
             record.record_force(log.last);
         }
-        vec![Effect::FinishForce(Box::new(record)), save, Effect::LogForce(log.hard_state.commit)]
+        vec![
+            Effect::Save(StartRecord::FinishedForce(Box::new(record))),
+            save,
+            Effect::LogForce(log.hard_state.commit),
+        ]
     }
 
     /// Records the revision at which this member bootstraps its cluster. Peers can request that
@@ -261,7 +269,7 @@ impl Lifecycle {
         };
         record.forks.first_revision = Some(view.revision);
         (!view.has_leader_entry() && record != *stored)
-            .then(|| Effect::SaveTimeline(Box::new(record)))
+            .then(|| Effect::Save(StartRecord::Timeline(Box::new(record))))
     }
 
     /// Returns whether an earlier start has recorded that this is a bootstrap member.
@@ -288,7 +296,7 @@ impl Lifecycle {
             FailureCause::Stopped(StopReason::ForceDue) => {
                 let used_ids = self.force_plan_mut().next_record.used_ids.clone();
                 let record = ForceRecord { last_start: LastStart::WithoutFlag, used_ids };
-                Some(vec![Effect::SaveForce(record), exit(None, ExitAction::Force)])
+                Some(vec![Effect::Save(StartRecord::Force(record)), exit(None, ExitAction::Force)])
             }
             _ => None,
         }
@@ -305,10 +313,11 @@ impl Lifecycle {
             )
         );
         let was_forcing = core::mem::take(&mut plan.is_forcing);
-        (was_forcing && is_refused).then(|| Effect::SaveForce(plan.inputs.force.clone()))
+        (was_forcing && is_refused)
+            .then(|| Effect::Save(StartRecord::Force(plan.inputs.force.clone())))
     }
 
     fn force_plan_mut(&mut self) -> &mut ForcePlan {
-        self.force_plan.as_mut().expect("`with_recovery` must have set the force plan")
+        self.force_plan.as_mut().expect("the records must be loaded")
     }
 }

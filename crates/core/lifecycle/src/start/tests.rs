@@ -1,6 +1,7 @@
 //! Tests the rows of the startup decision table that the simulator does not reach, because it runs
 //! no etcd.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
@@ -12,10 +13,12 @@ use transport::PeerProgram;
 use units::{ClusterId, Index, NodeId};
 
 use super::Lifecycle;
+use crate::force::{ForceFlag, RecoveryInputs};
 use crate::peer_versions::{ConversionPeers, ProbeOutcome, ProbedPeer};
 use crate::{
     ConversionStatus, DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause,
-    InitialCluster, Membership, RepairMarker, StartFlags, StartRefusal, StopReason, WaitReason,
+    InitialCluster, Membership, PeerPatience, RepairMarker, StartFlags, StartRecord, StartRefusal,
+    StopReason, WaitReason,
 };
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
@@ -37,7 +40,7 @@ fn absent() -> ProbeOutcome {
 
 /// Returns a state machine that has inspected `directory`, and its next effect.
 fn inspected(flags: StartFlags, directory: DataDirKind) -> (Lifecycle, Effect) {
-    let mut machine = Lifecycle::new(flags);
+    let mut machine = Lifecycle::without_recovery(flags);
     assert_eq!(machine.next(Event::Done), Effect::Inspect);
     let effect = machine.next(Event::Inspected(directory));
     (machine, effect)
@@ -55,7 +58,8 @@ fn awaiting_member_list(flags: StartFlags) -> Lifecycle {
     assert_eq!(effect, Effect::ResolveInitialCluster);
     let origin =
         InitialCluster { identity: IDENTITY, members: [1, 2, 3].map(|id| member(id, &[])).into() };
-    assert_eq!(machine.next(Event::InitialClusterResolved(origin)), Effect::FetchMembers);
+    let effect = machine.next(Event::InitialClusterResolved(origin));
+    assert!(matches!(effect, Effect::FetchMembers(_)), "{effect:?}");
     machine
 }
 
@@ -65,28 +69,28 @@ fn refused(refusal: StartRefusal) -> Effect {
 
 #[test]
 fn the_directory_and_the_flags_decide_the_first_step() {
-    let with_note = |note| Some((note, String::from("why")));
+    let with_marker = |marker| Some((marker, String::from("why")));
     let (plain, repairing) =
         (StartFlags::default(), StartFlags { auto_repair: true, ..StartFlags::default() });
     let forced = StartFlags { force_new: true, ..repairing };
     let outdated = refused(StartRefusal::Outdated("why".into()));
-    for (has_engine, has_log, note, flags, expected) in [
+    for (has_engine, has_log, marker, flags, expected) in [
         (true, true, None, plain, Effect::Open),
         (true, false, None, repairing, Effect::OpenEngine),
         (false, true, None, plain, refused(StartRefusal::EngineMissing)),
         (false, true, None, repairing, Effect::Repair),
-        (true, true, with_note(RepairMarker::Outdated), plain, outdated.clone()),
-        (true, true, with_note(RepairMarker::Outdated), forced, Effect::Open),
-        (false, true, with_note(RepairMarker::Outdated), forced, outdated),
-        (true, true, with_note(RepairMarker::Damaged), plain, Effect::Open),
-        (true, true, with_note(RepairMarker::Damaged), repairing, Effect::Repair),
-        (true, true, with_note(RepairMarker::PeersAreEtcddOnly), plain, Effect::Repair),
+        (true, true, with_marker(RepairMarker::Outdated), plain, outdated.clone()),
+        (true, true, with_marker(RepairMarker::Outdated), forced, Effect::Open),
+        (false, true, with_marker(RepairMarker::Outdated), forced, outdated),
+        (true, true, with_marker(RepairMarker::Damaged), plain, Effect::Open),
+        (true, true, with_marker(RepairMarker::Damaged), repairing, Effect::Repair),
+        (true, true, with_marker(RepairMarker::PeersAreEtcddOnly), plain, Effect::Repair),
     ] {
-        let contents = DataDirContents { has_engine, has_log, repair_marker: note };
+        let contents = DataDirContents { has_engine, has_log, repair_marker: marker };
         let effect = inspected(flags, DataDirKind::Etcdd(contents.clone())).1;
         assert_eq!(effect, expected, "{contents:?} with {flags:?}");
     }
-    let mut machine = Lifecycle::new(plain);
+    let mut machine = Lifecycle::without_recovery(plain);
     let lost = refused(StartRefusal::LogMissing(Index(9)));
     assert_eq!(machine.next(Event::EngineOpened(Index(9))), lost);
 }
@@ -97,8 +101,9 @@ fn a_conversion_waits_until_a_majority_has_left_etcd() {
     let (mut machine, effect) = inspected(flags, DataDirKind::Etcd);
     assert_eq!(effect, Effect::BeginConversion);
     let peers = vec![member(2, &[]), member(3, &[])];
-    let probe = Effect::Probe(peers.clone(), None);
-    assert_eq!(machine.next(Event::PeersListed(peers)), probe);
+    let probe = Effect::Probe(peers.clone(), None, PeerPatience::Brief);
+    let [_check, first] = effects(&mut machine, Event::PeersListed(peers));
+    assert_eq!(first, probe);
     let [status, _pause, again] = effects(&mut machine, probed([absent(), absent()]));
     assert_eq!((status, again), (Effect::AnnounceStatus(ConversionStatus::Waiting), probe));
     assert_eq!(machine.wait_reason(), Some(&WaitReason::MajorityWithoutEtcd));
@@ -117,7 +122,7 @@ fn bootstrapping_with_etcd_enables_mixed_mode_before_the_log_is_created() {
     let mut machine = awaiting_member_list(StartFlags::default());
     assert!(matches!(machine.next(Event::MembersListed(None)), Effect::Probe(..)));
     let etcd = ProbeOutcome::Runs(PeerProgram::Etcd([3, 6, 14]), None);
-    let [_directory, _engine, mixed_mode, log, bootstrap] =
+    let [_directory, _, _, _engine, mixed_mode, log, bootstrap] =
         effects(&mut machine, probed([etcd, absent()]));
     assert_eq!(mixed_mode, Effect::EnableMixedMode(Version { major: 3, minor: 6, patch: 0 }));
     assert_eq!(log, Effect::CreateLog(IDENTITY));
@@ -135,7 +140,9 @@ fn a_wiped_member_is_repaired_although_its_initial_cluster_flag_is_stale() {
     };
     let repair = [
         Effect::MakeDirectory,
-        Effect::WriteWipedNote(IDENTITY.node),
+        Effect::Save(StartRecord::NoHighWaterMark),
+        Effect::Save(StartRecord::NoTimeline),
+        Effect::Save(StartRecord::Wiped(IDENTITY.node)),
         Effect::CreateLog(IDENTITY),
         Effect::Exit {
             refusal: Some(StartRefusal::Wiped(IDENTITY.node)),
@@ -175,7 +182,7 @@ fn a_removed_member_does_not_bootstrap_its_cluster_again() {
         ("a peer that is still bootstrapping", own, vec![member(2, &[])]),
         ("a late first start", own, vec![member(1, &[]), started()]),
     ] {
-        assert!(matches!(after(cluster, members), Effect::Probe(..)), "{case}");
+        assert!(matches!(after(cluster, members), Effect::FindOlderPeer(_)), "{case}");
     }
 }
 
@@ -197,14 +204,14 @@ fn a_cluster_is_created_in_the_journal_only_by_a_new_member() {
 }
 
 #[test]
-fn only_a_repairable_failure_leaves_a_repair_note() {
+fn only_a_repairable_failure_leaves_a_repair_marker() {
     let stopped = |reason| FailureCause::Stopped(reason);
     let (plain, repairing) =
         (StartFlags::default(), StartFlags { auto_repair: true, ..StartFlags::default() });
     let wiped = StopReason::Emptied { own: NodeId(1), witness: NodeId(2) };
     let (committed, seen) = Default::default();
     let foreign = StopReason::ForeignHistory { leader: NodeId(2), committed, seen };
-    for (cause, flags, note, next) in [
+    for (cause, flags, marker, next) in [
         (FailureCause::Damage, plain, None, ExitAction::Fail),
         (FailureCause::Damage, repairing, Some(RepairMarker::Damaged), ExitAction::Repair),
         (stopped(wiped), plain, Some(RepairMarker::Outdated), ExitAction::Fail),
@@ -220,10 +227,60 @@ fn only_a_repairable_failure_leaves_a_repair_note() {
         let contents = DataDirContents { has_engine: true, has_log: true, repair_marker: None };
         let mut machine = inspected(flags, DataDirKind::Etcdd(contents)).0;
         let mut effect = machine.next(Event::Failed(cause));
-        if let Some(note) = note {
-            assert_eq!(effect, Effect::WriteNote(note));
+        if marker == Some(RepairMarker::Outdated) {
+            assert_eq!(effect, Effect::Save(StartRecord::NoTimeline));
+            effect = machine.next(Event::Done);
+        }
+        if let Some(marker) = marker {
+            assert_eq!(effect, Effect::WriteMarker(marker));
             effect = machine.next(Event::Done);
         }
         assert_eq!(effect, Effect::Exit { refusal: None, next });
     }
+}
+
+#[test]
+fn a_start_waits_for_a_locked_directory_and_refuses_one_that_has_vanished() {
+    let checked = |locked_path: Option<&str>, has_member_dir| Event::LockChecked {
+        locked_path: locked_path.map(String::from),
+        has_member_dir,
+    };
+    let mut first_start = Lifecycle::new(StartFlags::default());
+    assert_eq!(first_start.next(Event::Done), Effect::CheckLock);
+    assert_eq!(first_start.next(checked(None, false)), Effect::LoadRecords);
+
+    for (has_member_dir, expected) in
+        [(true, Effect::LoadRecords), (false, refused(StartRefusal::DirectoryVanished))]
+    {
+        let mut machine = Lifecycle::new(StartFlags::default());
+        machine.next(Event::Done);
+        let [_pause, again] = effects(&mut machine, checked(Some("lock"), true));
+        assert_eq!(again, Effect::CheckLock);
+        assert_eq!(machine.next(checked(None, has_member_dir)), expected);
+    }
+}
+
+#[test]
+fn a_peer_of_an_older_release_stops_a_restart_before_the_data_is_opened_unless_it_is_forced() {
+    let query = |flag| {
+        let mut machine = Lifecycle::new(StartFlags::default());
+        assert_eq!(effects(&mut machine, Event::Done), [Effect::CheckLock, Effect::LoadRecords]);
+        let initial_peers = vec!["http://2".into()];
+        let inputs = RecoveryInputs {
+            flag,
+            has_data: true,
+            has_log: true,
+            initial_peers,
+            ..Default::default()
+        };
+        match machine.next(Event::RecordsLoaded(Box::new(inputs))) {
+            Effect::QueryPeers { releases, .. } => (machine, releases),
+            effect => panic!("{effect:?}"),
+        }
+    };
+    assert!(query(Some(ForceFlag::default())).1.is_empty());
+    let (mut machine, mut releases) = query(None);
+    let found =
+        Event::PeersQueried { older_peer: releases.pop(), reports: Vec::new(), restored: None };
+    assert_eq!(machine.next(found), refused(StartRefusal::OlderPeer("http://2".into())));
 }

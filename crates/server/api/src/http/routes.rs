@@ -45,7 +45,9 @@ fn monitoring_routes() -> Router<HttpState> {
 }
 
 /// Builds the router for the peer port.
-pub(crate) fn peer_router(shared: ApiContext) -> Router {
+pub(crate) fn peer_router(shared: ApiContext, release: &'static str) -> Router {
+    // A starting peer reads the release from the member list, to find out whether it may join.
+    let members = async move |state| ([(RELEASE_HEADER, release)], members(state).await);
     Router::new()
         .route("/downgrade/enabled", get_only(downgrade_enabled))
         .route("/members", get_only(members))

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use host::Handle;
+use lifecycle::PeerPatience;
 use lifecycle::bootstrap_check::{BootstrapCheck, Effect, Event};
 use tokio::time::sleep;
 use units::NodeId;
 
 use crate::context::MemberContext;
-use crate::peer_client::{self, ProbedCluster};
+use crate::peer_client;
 use crate::timelines::member_view;
 
 /// Runs the check until it stops the member, or until the future is dropped.
@@ -41,10 +42,10 @@ pub(super) async fn run(mut check: BootstrapCheck, ctx: Arc<MemberContext>, hand
             }
             Effect::Trust(peer) => handle.trust(peer),
             Effect::Probe(members) => {
-                let expected = ProbedCluster::Id(handle.identity().cluster);
-                event = Event::Probed(
-                    peer_client::probe_members(members, &expected, &ctx.dialer()).await,
-                );
+                let cluster = Some(handle.identity().cluster);
+                let probed =
+                    peer_client::probe(members, cluster, PeerPatience::Brief, ctx.dialer());
+                event = Event::Probed(probed.await);
             }
             Effect::EnableMixedMode(version) => handle.bootstrap_as_mixed(version),
             Effect::Stop(reason) => return handle.abort(reason),

@@ -17,6 +17,20 @@ pub(super) fn from_refusal(refusal: StartRefusal, ctx: &MemberContext) -> Error 
     let (log, engine) = (ctx.data.log.display(), ctx.data.engine.display());
     let salvage = ctx.salvage_hint();
     match refusal {
+        StartRefusal::DirectoryVanished => {
+            let path = ctx.data.member.display();
+            Error::DataDir(format!("{path} has disappeared while this member waited"))
+        }
+        StartRefusal::OlderPeer(url) => Error::Bootstrap(format!(
+            "the member at {url} runs an etcdd release before 0.1.5, which cannot be in a cluster \
+             with this one; the data is unchanged: upgrade all members to 0.1.5 first, or stop all \
+             members, and start them with this release"
+        )),
+        StartRefusal::RegistryLost => Error::Bootstrap(
+            "the data directory was written by etcd or its etcdutl, so revoked certificates would \
+             be valid again; restore the snapshot with etcdd's etcdutl"
+                .to_owned(),
+        ),
         StartRefusal::Fenced(fence) => Error::DataDir(fenced_message(&fence, ctx)),
         StartRefusal::Force(refusal @ ForceRefusal::Interrupted) => {
             let leftover = leftover_marker_hint(&ctx.data.member.join("forced"));

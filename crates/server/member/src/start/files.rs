@@ -6,19 +6,24 @@ use std::sync::Arc;
 
 use config::Error;
 use datadir::etcd::archived_etcd_dirs;
-use datadir::{JournalMemberData, shell_quote};
+use datadir::{JournalMemberData, random_id, shell_quote};
 use host::SpaceMonitor;
 use lifecycle::fencing::{DataExtent, TimelineRecord};
-use lifecycle::{DataDirKind, Effect, Event, LogSummary, RepairMarker};
-use raftlog::Opened;
-use state::{Machine, Member};
+use lifecycle::force::{ForceFlag, RecoveryInputs};
+use lifecycle::{
+    DataDirKind, Event, LogSummary, RepairMarker, RunOptions, SetAsideReason, StartRecord,
+};
+use pki::MachineDir;
+use raftlog::{Identity, Opened};
+use state::{Machine, Member, Version};
 use tracing::{info, warn};
 use transport::Peer;
-use units::{Index, NodeId};
+use units::{ClusterId, Index, NodeId};
 
-use super::{errors, recovery_effects};
+use super::errors;
 use crate::context::{MemberContext, OpenedEngine, OpenedStorage};
 use crate::serving::log_lines;
+use crate::timelines;
 
 /// The storage engine and the Raft log during startup. Each is `None` until it is opened.
 #[derive(Default)]
@@ -31,79 +36,80 @@ pub(super) struct StartupStorage {
 }
 
 impl StartupStorage {
-    pub(super) fn execute(&mut self, ctx: &MemberContext, effect: Effect) -> Result<Event, Error> {
-        match effect {
-            Effect::Inspect => return inspect(ctx).map(Event::Inspected),
-            Effect::Open => {
-                // Open the engine first, because `MemberContext::prepare_engine` releases the
-                // reserved space on a full disk, which opening the log may need.
-                let log = ctx.open_log_for(&*self.engine(ctx)?.0)?;
-                return Ok(Event::Opened(LogSummary::of(self.log.insert(log))));
-            }
-            Effect::OpenEngine => {
-                let state =
-                    Machine::open(Arc::clone(&self.engine(ctx)?.0), ctx.host_config().state);
-                let synced = ctx.data.high_water_mark().read().map_err(datadir::Error::from)?;
-                return Ok(Event::EngineOpened(
-                    state?.published().applied.index.max(Index(synced)),
-                ));
-            }
-            Effect::ReadIdentity => return Ok(Event::IdentityRead(ctx.open_log()?.identity)),
-            Effect::SetAside(reason) => {
-                *self = Self::default();
-                let path = ctx.data.set_aside(reason)?;
-                warn!("path" = %path.display(), "reason" = ?reason, "set this member's data aside");
-            }
-            Effect::MakeDirectory => {
-                ctx.data.create(&ctx.chosen.stores)?;
-                // Reset the leftover records, because an operator may have deleted only the log and
-                // the engine of a previous member.
-                if self.log.is_none() {
-                    ctx.data.high_water_mark().reset().map_err(datadir::Error::from)?;
-                    ctx.recovery_files().set_timeline(&TimelineRecord::default())?;
-                }
-            }
-            Effect::CreateEngine => drop(self.engine(ctx)?),
-            Effect::EnableMixedMode(version) => {
-                state::open::seed(&*self.engine(ctx)?.0, version).map_err(Error::Engine)?;
-            }
-            Effect::CreateLog(identity) => {
-                let created = ctx.chosen.stores.log.create(&ctx.data.log_site(), identity);
-                self.log = Some(created.map_err(Error::Raftlog)?);
-            }
-            Effect::Bootstrap(members) => {
-                let log = self.log.as_mut().expect("the log is open");
-                host::bootstrap(log, &members).map_err(Error::Raftlog)?;
-            }
-            Effect::WriteWipedNote(id) => {
-                ctx.data
-                    .write_repair_marker(RepairMarker::Outdated, &errors::wiped_message(id, ctx))?;
-            }
-            Effect::MeasureData(index) => {
-                return Ok(Event::DataMeasured(extent_or_warn(measure_extent(ctx, index))));
-            }
-            Effect::SaveTimeline(_) | Effect::SaveForce(_) | Effect::FinishForce(_) => {
-                recovery_effects::save_record(ctx, effect)?;
-            }
-            Effect::OpenLocalCopy => return self.open_local_copy(ctx),
-            Effect::ResumeLocalCopy(cluster) => {
-                let (copy, space) = self.local_copy.take().expect("the copy is open");
-                let (backend, log) = copy.into_stores(cluster)?;
-                (self.engine, self.log) = (Some((backend, space)), Some(log));
-            }
-            effect => unreachable!("{effect:?} is not a file effect"),
+    pub(super) fn open(&mut self, ctx: &MemberContext) -> Result<Event, Error> {
+        // Open the engine first, because `MemberContext::prepare_engine` releases the reserved
+        // space on a full disk, which opening the log may need.
+        let log = ctx.open_log_for(&*self.engine(ctx)?.0)?;
+        Ok(Event::Opened(LogSummary::of(self.log.insert(log))))
+    }
+
+    pub(super) fn open_engine(&mut self, ctx: &MemberContext) -> Result<Event, Error> {
+        let state = Machine::open(Arc::clone(&self.engine(ctx)?.0), ctx.host_config().state);
+        let synced = ctx.data.high_water_mark().read().map_err(datadir::Error::from)?;
+        Ok(Event::EngineOpened(state?.published().applied.index.max(Index(synced))))
+    }
+
+    pub(super) fn open_local_copy(&mut self, ctx: &MemberContext) -> Result<Event, Error> {
+        if !ctx.data.inspect(&ctx.chosen.stores)?.has_log {
+            ctx.data.create(&ctx.chosen.stores)?;
         }
-        Ok(Event::Done)
+        let space = ctx.check_disks();
+        let (copy, _) = self
+            .local_copy
+            .insert((JournalMemberData::open(&ctx.data, || ctx.open_engine())?, space));
+        let (cluster, has_state) = (copy.cluster(), copy.has_state());
+        Ok(Event::LocalCopyOpened { cluster, has_state, is_replaced: copy.was_replaced() })
+    }
+
+    pub(super) fn resume_copy(&mut self, cluster: ClusterId) -> Result<(), Error> {
+        let (copy, space) = self.local_copy.take().expect("the copy is open");
+        let (backend, log) = copy.into_stores(cluster)?;
+        self.engine = Some((backend, space));
+        self.log = Some(log);
+        Ok(())
+    }
+
+    pub(super) fn set_aside(
+        &mut self,
+        ctx: &MemberContext,
+        reason: SetAsideReason,
+    ) -> Result<(), Error> {
+        *self = Self::default();
+        let path = ctx.data.set_aside(reason)?;
+        warn!("path" = %path.display(), "reason" = ?reason, "set this member's data aside");
+        Ok(())
+    }
+
+    pub(super) fn enable_mixed_mode(
+        &mut self,
+        ctx: &MemberContext,
+        version: Version,
+    ) -> Result<(), Error> {
+        state::open::seed(&*self.engine(ctx)?.0, version).map_err(Error::Engine)
+    }
+
+    pub(super) fn create_log(
+        &mut self,
+        ctx: &MemberContext,
+        identity: Identity,
+    ) -> Result<(), Error> {
+        let created = ctx.chosen.stores.log.create(&ctx.data.log_site(), identity);
+        self.log = Some(created.map_err(Error::Raftlog)?);
+        Ok(())
+    }
+
+    pub(super) fn bootstrap(&mut self, members: &[Member]) -> Result<(), Error> {
+        let log = self.log.as_mut().expect("the log is open");
+        host::bootstrap(log, members).map_err(Error::Raftlog)
     }
 
     /// Hands the engine and the log over to a member that is about to run.
     pub(super) fn take_for_run(
         &mut self,
         ctx: &MemberContext,
-        peers: &[Member],
-        is_restarted: bool,
-        force_new_cluster: bool,
+        options: &RunOptions,
     ) -> Result<OpenedStorage, Error> {
+        let is_restarted = options.is_restarted;
         let (engine, log) = self.engine.take().zip(self.log.take()).expect("both are open");
         // Remove the copy that an interrupted repair may have left behind.
         ctx.data.clean_up_repair()?;
@@ -128,33 +134,91 @@ impl StartupStorage {
         Ok(OpenedStorage {
             engine,
             log,
-            peers: peers.iter().map(peer).collect(),
-            force_new_cluster,
+            peers: options.peers.iter().map(peer).collect(),
+            force_new_cluster: options.forces_cluster,
         })
     }
 
     /// Returns the engine, which the first call opens or creates.
-    fn engine(&mut self, ctx: &MemberContext) -> Result<&OpenedEngine, Error> {
+    pub(super) fn engine(&mut self, ctx: &MemberContext) -> Result<&OpenedEngine, Error> {
         let engine = self.engine.take().map_or_else(|| ctx.prepare_engine(), Ok)?;
         Ok(self.engine.insert(engine))
     }
-
-    fn open_local_copy(&mut self, ctx: &MemberContext) -> Result<Event, Error> {
-        if !ctx.data.inspect(&ctx.chosen.stores)?.has_log {
-            ctx.data.create(&ctx.chosen.stores)?;
-        }
-        let space = ctx.check_disks();
-        let (copy, _) = self
-            .local_copy
-            .insert((JournalMemberData::open(&ctx.data, || ctx.open_engine())?, space));
-        let (cluster, has_state) = (copy.cluster(), copy.has_state());
-        Ok(Event::LocalCopyOpened { cluster, has_state, is_replaced: copy.was_replaced() })
-    }
 }
 
-/// Reads the position of the member's latest writes. A *fenced* member, whose cluster was replaced
-/// by a restore or a forced start, uses this to report how many of its writes are missing from the
-/// new cluster.
+pub(super) fn check_lock(ctx: &MemberContext) -> Event {
+    let locked_path = ctx.data.locked_path().map(|path| path.display().to_string());
+    Event::LockChecked { locked_path, has_member_dir: ctx.data.member.exists() }
+}
+
+pub(super) fn load_records(ctx: &MemberContext) -> Result<Event, Error> {
+    if ctx.data.repair_parts_file(&ctx.chosen.stores)? {
+        warn!("file" = "member/parts", "replaced a damaged file");
+    }
+    if ctx.recovery_files().discard_damaged_timeline()? {
+        warn!("file" = "member/timeline.json", "replaced a damaged file");
+    }
+    Ok(Event::RecordsLoaded(Box::new(recovery_inputs(ctx)?)))
+}
+
+/// Collects the flags and the stored records that concern forced starts and restores.
+fn recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
+    let (config, cluster, files) = (&ctx.config, &ctx.config.cluster, ctx.recovery_files());
+    // Ignore errors here. The inspection fails for an etcd data directory, and a later startup step
+    // reports any other cause.
+    let contents = ctx.data.inspect(&ctx.chosen.stores).ok();
+    let initial_members =
+        datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
+    let others = initial_members.into_iter().filter(|member| member.name != config.name);
+    // A member that has data can start without the list of machines, so a read error is ignored.
+    let machine_dir = cluster.autopilot.machine_dir.clone().map(MachineDir);
+    let machines = machine_dir.and_then(|directory| directory.peers().ok()).unwrap_or_default();
+    let machines = machines.iter().chain(&cluster.autopilot.peers);
+    Ok(RecoveryInputs {
+        flag: cluster.force_new.then(|| ForceFlag {
+            is_one_shot: cluster.is_force_one_shot(),
+            token: cluster.force_again.clone(),
+            id: cluster.force_id.clone(),
+            is_part_of_join: cluster.force_has_more_steps,
+            needs_join: cluster.autopilot.machine_dir.is_some(),
+        }),
+        force: files.force_record()?,
+        timeline: files.timeline()?,
+        has_data: contents.as_ref().is_none_or(|it| it.has_engine && it.has_log),
+        has_log: contents.is_some_and(|it| it.has_log),
+        peer_urls: config.advertise_peer_urls.to_strings().join(","),
+        initial_peers: others.flat_map(|member| member.peer_urls).collect(),
+        machine_peers: machines.map(ToString::to_string).collect(),
+        restore_scope: timelines::restore_scope(config),
+        random: (random_id() >> 32) as u32,
+    })
+}
+
+pub(super) fn save_record(ctx: &MemberContext, record: StartRecord) -> Result<(), datadir::Error> {
+    match record {
+        StartRecord::Timeline(record) => _ = timelines::save_record(ctx, &record),
+        StartRecord::NoTimeline => ctx.recovery_files().set_timeline(&TimelineRecord::default())?,
+        StartRecord::NoHighWaterMark => ctx.data.high_water_mark().reset()?,
+        StartRecord::NoMarker(marker) => ctx.data.clear_repair_marker(marker)?,
+        StartRecord::Wiped(id) => {
+            ctx.data
+                .write_repair_marker(RepairMarker::Outdated, &errors::wiped_message(id, ctx))?;
+        }
+        StartRecord::Force(record) => ctx.recovery_files().set_force_record(&record)?,
+        StartRecord::FinishedForce(record) => {
+            ctx.data.clear_outdated_markers()?;
+            ctx.recovery_files().set_timeline(&record)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the position of the member's latest writes. A fenced member reports how many of them are
+/// missing from the new cluster.
+pub(super) fn measure_data(ctx: &MemberContext, index: Index) -> Event {
+    Event::DataMeasured(extent_or_warn(measure_extent(ctx, index)))
+}
+
 fn measure_extent(ctx: &MemberContext, index: Index) -> Result<DataExtent, Error> {
     // Check first, because opening a missing engine would create it.
     if !ctx.data.inspect(&ctx.chosen.stores)?.has_engine {
@@ -174,11 +238,11 @@ pub(super) fn extent_or_warn(extent: Result<DataExtent, impl Display>) -> Option
 }
 
 /// Determines whether the data directory is in etcd's or etcdd's format, and what it contains.
-fn inspect(ctx: &MemberContext) -> Result<DataDirKind, Error> {
+pub(super) fn inspect(ctx: &MemberContext) -> Result<Event, Error> {
     let data_dir = &ctx.config.data_dir;
     if let Some(conversion) = ctx.etcd_conversion() {
         if conversion.is_needed()? {
-            return Ok(DataDirKind::Etcd);
+            return Ok(Event::Inspected(DataDirKind::Etcd));
         }
         for path in archived_etcd_dirs(data_dir)? {
             info!(
@@ -189,11 +253,6 @@ fn inspect(ctx: &MemberContext) -> Result<DataDirKind, Error> {
         }
     }
     let contents = ctx.data.inspect(&ctx.chosen.stores)?;
-    // This repair marker applies to only one start, because the operator may put the current log
-    // back afterwards.
-    if let Some((note @ RepairMarker::BelowHighWaterMark, _)) = contents.repair_marker {
-        ctx.data.clear_repair_marker(note)?;
-    }
     log_lines::starting(ctx, &contents);
-    Ok(DataDirKind::Etcdd(contents))
+    Ok(Event::Inspected(DataDirKind::Etcdd(contents)))
 }

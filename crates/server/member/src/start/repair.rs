@@ -6,12 +6,13 @@ use std::sync::Arc;
 use config::Error;
 use datadir::DataDir;
 use host::OfflineRepairDriver;
+use lifecycle::PeerPatience;
 use listen::BoundSockets;
 use raftlog::{Identity, Marker, Opened};
 use tracing::info;
 
 use crate::context::{MemberContext, run_blocking};
-use crate::peer_client::{self, ProbedCluster};
+use crate::peer_client;
 use crate::serving::{serve_peers, start_peer_thread};
 use crate::timelines;
 
@@ -87,8 +88,7 @@ async fn check_etcdd_only(ctx: &MemberContext, identity: Identity) -> Result<(),
         datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
     others.retain(|member| member.name != config.name);
     let others =
-        peer_client::probe_members(others, &ProbedCluster::Id(identity.cluster), &ctx.dialer())
-            .await;
+        peer_client::probe(others, Some(identity.cluster), PeerPatience::Brief, ctx.dialer()).await;
     let Some(mixed) = others.iter().find(|other| other.is_in_mixed_cluster()) else {
         return Ok(());
     };

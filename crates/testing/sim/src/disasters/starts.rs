@@ -9,7 +9,7 @@ use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
 use lifecycle::{
     DataDirContents, DataDirKind, Effect, Event, FailureCause, Lifecycle, LogSummary, StartFlags,
 };
-use lifecycle::{ExitAction, MemberView, StartRefusal, StopReason};
+use lifecycle::{ExitAction, MemberView, RunOptions, StartRecord, StartRefusal, StopReason};
 use raftlog::Identity;
 use recovery::{ForkCause, TimelineId};
 use state::{Member, Members};
@@ -27,7 +27,7 @@ const LAST: Position = Position { term: Term(2), index: Index(9) };
 impl DisasterRun<'_> {
     pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
         let flags = StartFlags { autopilot: self.has_autopilot, ..StartFlags::default() };
-        let mut lifecycle = Lifecycle::new(flags).with_recovery(self.recovery_facts(at));
+        let mut lifecycle = Lifecycle::new(flags);
         let (had_data, mut event) = (self.hosts[at].disk.is_some(), Event::Done);
         loop {
             let effect = lifecycle.next(event);
@@ -123,10 +123,13 @@ impl DisasterRun<'_> {
     /// Executes an effect, and returns the resulting event, or `None` if the process exits.
     fn execute(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
         Ok(Some(match effect {
-            Effect::FindTimelines(urls) => {
+            Effect::CheckLock => Event::LockChecked { locked_path: None, has_member_dir: true },
+            Effect::LoadRecords => Event::RecordsLoaded(Box::new(self.recovery_facts(at))),
+            Effect::QueryPeers { timelines: urls, .. } => {
                 let report =
                     |url: String| self.receive_report(at, &url).map(|report| (url, report));
-                Event::TimelinesFound {
+                Event::PeersQueried {
+                    older_peer: None,
                     reports: urls.into_iter().filter_map(report).collect(),
                     restored: None,
                 }
@@ -159,7 +162,7 @@ impl DisasterRun<'_> {
                     .is_some()
                     .then(|| Event::Running(Box::new(self.view(at)))));
             }
-            Effect::Run { forces_cluster: forces, .. } => {
+            Effect::Run(RunOptions { forces_cluster: forces, .. }) => {
                 self.check_start(at)?;
                 if forces {
                     self.force(at)?;
@@ -167,11 +170,11 @@ impl DisasterRun<'_> {
                 Event::Running(Box::new(self.view(at)))
             }
             Effect::MeasureData(_) => Event::DataMeasured(None),
-            Effect::SaveTimeline(record) | Effect::FinishForce(record) => {
+            Effect::Save(StartRecord::Timeline(record) | StartRecord::FinishedForce(record)) => {
                 self.save_record(at, *record)?;
                 Event::Done
             }
-            Effect::SaveForce(record) => {
+            Effect::Save(StartRecord::Force(record)) => {
                 self.disk_mut(at).force = record;
                 Event::Done
             }

@@ -6,7 +6,7 @@ use lifecycle::bootstrap_check::{self, BootstrapCheck};
 use lifecycle::peer_versions::{ProbeOutcome, ProbedPeer};
 use lifecycle::{
     DataDirKind, Effect, Event, FailureCause, InitialCluster, Lifecycle, LogSummary, MemberView,
-    Membership, RepairMarker, StartFlags, StopReason,
+    Membership, RepairMarker, RunOptions, StartFlags, StartRecord, StopReason,
 };
 use transport::{PeerProgram, Standing};
 use units::NodeId;
@@ -29,7 +29,8 @@ impl World {
     /// Runs a member's startup, with flags that may be wrong in runs with startup faults.
     pub(super) fn run_start(&mut self, id: NodeId) -> Result<StartOutcome, MemberStop> {
         let flags = self.draw_flags(id);
-        let (mut machine, mut event, mut loaded) = (Lifecycle::new(flags), Event::Done, None);
+        let (mut machine, mut event, mut loaded) =
+            (Lifecycle::without_recovery(flags), Event::Done, None);
         loop {
             let effect = machine.next(event);
             if self.is_faulty_start(id, self.parameters.starts.crash_permille) {
@@ -48,7 +49,7 @@ impl World {
                     self.member(id).start_offline(now)?;
                     return Ok(StartOutcome::Repairing);
                 }
-                Effect::Run { ignores_peers, .. } => {
+                Effect::Run(RunOptions { ignores_peers, .. }) => {
                     self.run_member(id, loaded, ignores_peers)?;
                     let member = self.member(id);
                     member.lifecycle = Some(machine);
@@ -106,7 +107,9 @@ impl World {
                     members: members.collect(),
                 }));
             }
-            Effect::FetchMembers => return Ok(Event::MembersListed(self.initial_member_list(id))),
+            Effect::FetchMembers(_) => {
+                return Ok(Event::MembersListed(self.initial_member_list(id)));
+            }
             Effect::MatchMembers(known) => {
                 let listed = || known.members.iter().map(|member| NodeId(member.id));
                 let matches = !bootstrap.contains(&id) || listed().eq(bootstrap);
@@ -117,10 +120,15 @@ impl World {
                     mismatch: (!matches).then_some(mismatch),
                 });
             }
-            Effect::Probe(members, _) | Effect::ProbeToJoin(members, _) => {
+            Effect::Probe(members, ..) => {
                 return Ok(Event::Probed(self.probe(members)));
             }
-            Effect::MakeDirectory | Effect::ResumeLocalCopy(_) => {}
+            Effect::FindOlderPeer(_)
+            | Effect::MakeDirectory
+            | Effect::ResumeLocalCopy(_)
+            | Effect::Save(
+                StartRecord::NoHighWaterMark | StartRecord::NoMarker(_) | StartRecord::NoTimeline,
+            ) => {}
             Effect::CreateEngine => member.disk.create_engine(),
             Effect::EnableMixedMode(version) => {
                 *loaded = None;
@@ -137,7 +145,7 @@ impl World {
                 }
                 self.member(id).bootstrap(&entries)?;
             }
-            Effect::WriteWipedNote(_) => member.disk.mark_outdated(),
+            Effect::Save(StartRecord::Wiped(_)) => member.disk.mark_outdated(),
             Effect::OpenLocalCopy => {
                 let (cluster, is_replaced) = (Some(CLUSTER), false);
                 return Ok(Event::LocalCopyOpened { cluster, has_state: true, is_replaced });
@@ -285,9 +293,11 @@ impl World {
         ensure!(!member.lost_data.is_empty(), "{id} has lost nothing, but stops: {reason}");
         member.quarantine = None;
         let machine = member.lifecycle.as_mut().expect("the member runs");
-        if machine.next(Event::Failed(FailureCause::Stopped(reason)))
-            == Effect::WriteNote(RepairMarker::Outdated)
-        {
+        let mut effect = machine.next(Event::Failed(FailureCause::Stopped(reason)));
+        if effect == Effect::Save(StartRecord::NoTimeline) {
+            effect = machine.next(Event::Done);
+        }
+        if effect == Effect::WriteMarker(RepairMarker::Outdated) {
             member.disk.mark_outdated();
         }
         self.count("old copy noticed");
