@@ -102,7 +102,7 @@ pub(crate) fn check_entries(input: &[u8]) -> bool {
     let mut common = CommonVersion { version: etcd_version(7), level: Level::NEWEST };
     if let [minor @ 4..=7] = *sections[0] {
         common = CommonVersion { version: etcd_version(minor), level: Level::FIRST };
-        state::open::seed(&*backend, common.version).expect("the engine has no faults");
+        state::mixed::seed(&*backend, common.version).expect("the engine has no faults");
     }
     let mut machine = Machine::open(backend.clone(), CONFIG).expect("the engine is new");
     let first = [&[0], &*state::encode(&common.command())].concat();

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use node::{Intake, frame};
 use proto::raftpb::MessageType;
 use recovery::{Timeline, TimelineGate};
-use state::open::{V2Content, read_store, write_store};
+use state::mixed::{V2Content, read_store, write_store};
 use state::{Members, Version};
 use transport_quic::fuzzing::reencode_hello;
 use units::NodeId;

@@ -35,6 +35,9 @@ impl PackageSet {
         flags: "--features=parts,azure,gcs",
     };
 
+    /// The examples and the manual's snippets, with the libraries that `cargo test` has compiled.
+    pub(crate) const EXAMPLES: Self = Self { packages: "DEFAULT etcdd-examples", flags: "" };
+
     /// The load generator, and the test libraries that it uses.
     pub(crate) const TOOLS: Self =
         Self { packages: "etcdd-integration etcdd-load etcdd-nemesis etcdd-powercut", flags: "" };

@@ -14,6 +14,7 @@ mod policies;
 mod profiles;
 mod purity;
 mod sizes;
+mod snippets;
 mod source;
 mod string_errors;
 mod suites;
@@ -33,7 +34,7 @@ use crate::build::usage;
 pub(crate) const SUMMARY: &str = "check layers, circles, purity, sizes, words, links, manifests, \
     suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Violation>; 15] = [
+const CHECKS: [fn(&Workspace) -> Vec<Violation>; 16] = [
     circles::check,
     crate_roots::check,
     default_members::check,
@@ -44,6 +45,7 @@ const CHECKS: [fn(&Workspace) -> Vec<Violation>; 15] = [
     profiles::check,
     purity::check,
     sizes::check,
+    snippets::check,
     string_errors::check,
     suites::check,
     unsafety::check,

@@ -7,7 +7,7 @@ use cmdline::command;
 
 use crate::{features, offline, tree, v2, v2_fallback};
 
-/// Runs `etcdctl` with the arguments of this process. This is not a stable API.
+/// Runs `etcdctl` with the arguments of this process.
 pub fn run() -> ExitCode {
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
     let is_v2_requested = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "2");

@@ -18,7 +18,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("verify [flags]", "Check the files and certificates from `init` or `join`."),
 ];
 
-/// Runs `etcdd` with the arguments of this process. This is not a stable API.
+/// Runs `etcdd` with the arguments of this process.
 pub fn run() -> ExitCode {
     // All of etcd's flags and environment variables are text, so invalid UTF-8 is replaced.
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();

@@ -12,7 +12,7 @@ use crate::tree;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Runs `etcdutl` with the arguments of this process. This is not a stable API.
+/// Runs `etcdutl` with the arguments of this process.
 pub fn run() -> ExitCode {
     datadir::raise_descriptors_max();
     let arguments: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();

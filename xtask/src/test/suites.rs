@@ -98,6 +98,7 @@ pub(crate) const SUITES: &[Suite] = &[
             integration("migration", Only(&["members_of_etcd_3_7"]), Debug, Parallel),
             crates(PackageSet::DRIVERS, Some("sim")),
             Driver("nemesis", || nemesis(Debug, "108,374")),
+            Check("Rust snippets", || run_command(&mut PackageSet::EXAMPLES.cargo("test --doc"))),
             crates(PackageSet::XTASK, None),
         ],
     },

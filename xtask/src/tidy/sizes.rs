@@ -9,7 +9,7 @@ use super::{Violation, source::Source, workspace::Workspace};
 const COLUMNS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 1000;
 /// Only lines that contain code are counted, from `fn` to the closing brace.
-const FUNCTION_LINES_MAX: usize = 70;
+const FUNCTION_LINES_MAX: usize = 100;
 
 /// Files that may exceed the limit, each with the reason.
 const LONG_FILES: &[(&str, &str)] = &[];

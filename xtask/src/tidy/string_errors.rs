@@ -6,11 +6,9 @@ use syn::{GenericArgument, PathArguments, PathSegment, Type};
 
 use super::{Violation, source::Source, workspace::Workspace};
 
-/// The files with released signatures that have a `String` error, and how many each has.
-const RELEASED: [(&str, usize); 6] = [
-    ("crates/etcd/srv/src/domain.rs", 2),
-    ("crates/etcd/tls/src/names.rs", 1),
-    ("crates/etcd/tls/src/parsed.rs", 2),
+/// The files whose `String` errors are only printed, and how many each has: the messages of
+/// components that others write, and of a binary's subcommands.
+const ONLY_PRINTED: [(&str, usize); 3] = [
     ("crates/server/datadir/src/parts/journal.rs", 2),
     ("crates/server/member/src/parts/transport.rs", 1),
     ("crates/server/member/src/entry_point.rs", 2),
@@ -33,7 +31,7 @@ fn check_file(source: &Source) -> Vec<Violation> {
     let mut found = StringErrorLines(Vec::new());
     found.visit_file(&source.file);
     found.0.retain(|line| !source.is_test(*line));
-    let allowed = RELEASED.iter().find(|(path, _)| *path == source.path).map_or(0, |row| row.1);
+    let allowed = ONLY_PRINTED.iter().find(|(path, _)| *path == source.path).map_or(0, |row| row.1);
     if found.0.len() <= allowed {
         return Vec::new();
     }

@@ -69,15 +69,15 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let mut config = ctx.loader.config_with(&overrides)?;
     // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
     // updated below, it would treat the other machines as removed by an operator.
-    let settings = &mut config.cluster.autopilot;
+    let settings = &mut config.autopilot;
     (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
-    config.initial_cluster_token = pki::new_secret();
+    config.cluster.initial_token = pki::new_secret();
     // The forced start counts as interrupted until `finish_force` is called below.
-    config.cluster.force_has_more_steps = true;
+    config.recovery.force_has_more_steps = true;
     launch::stop_unit(ctx)?;
     context::bind_ports(&credential)?;
     let member = launch::start_in_process(config.clone()).await?;
-    let (pilot, own_id) = (Pilot::new(member.handle(), &config), member.handle().identity().node.0);
+    let (pilot, own_id) = (Pilot::new(member.host(), &config), member.host().identity().node.0);
     // List the other members as replaced, which allows their machines to rejoin.
     let updated = pilot.update_registry(|registry, _| {
         for machine in registry.machines.iter().filter(|entry| !entry.is_revoked) {
@@ -96,7 +96,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     pilot.finish_force().map_err(|error| error.to_string())?;
     // A timeline identifies one history of the cluster. Data from older releases has none, so other
     // machines cannot compare their history with this one.
-    if member.handle().published().timeline().is_unknown() {
+    if member.host().cluster().published().timeline().is_unknown() {
         eprintln!(
             "Warning: this data is from before `etcdctl upgrade finish`, so other machines with \
              such data will set it aside; stop them if they may have newer writes"

@@ -230,7 +230,7 @@ async fn bootstrap(
 ) -> Result<(), String> {
     launch::make_directories(config)?;
     let member = launch::start_in_process(bootstrap_config(config, source)).await?;
-    let (pilot, credential) = (Pilot::new(member.handle(), config), ctx.directory.credential()?);
+    let (pilot, credential) = (Pilot::new(member.host(), config), ctx.directory.credential()?);
     enable_features_and_auth(&member).await?;
     let (inherited_flags, settings) =
         register(ctx, &pilot, (&credential, config, inherited_flags), source).await?;
@@ -358,8 +358,8 @@ async fn choose_cas(
 /// machine.
 fn bootstrap_config(config: &Config, source: Option<&RestoreSource>) -> Config {
     let mut config = config.clone();
-    let settings = &mut config.cluster.autopilot;
-    settings.founders = config.advertise_peer_urls.iter().cloned().collect();
+    let settings = &mut config.autopilot;
+    settings.founders = config.peers.advertise_urls.iter().cloned().collect();
     (settings.peers, settings.machine_dir) = (Vec::new(), None);
     let mut target = settings.backups.take().filter(|_| source.is_some_and(|it| it.is_snapshot));
     // When restoring a snapshot file, keep the machine's backup target, but read-only. The restored
@@ -370,16 +370,16 @@ fn bootstrap_config(config: &Config, source: Option<&RestoreSource>) -> Config {
     settings.restore = source.map(|it| it.restore.clone()).unwrap_or_default();
     // The other machines of a restored cluster are waiting for this one. A random cluster token
     // makes them ignore the temporary member.
-    config.initial_cluster_token = pki::new_secret();
+    config.cluster.initial_token = pki::new_secret();
     config
 }
 
 /// Enables all replicated features, and then authentication. The `root` user has no password, and
 /// authenticates with certificates.
 async fn enable_features_and_auth(member: &Member) -> Result<(), String> {
-    let upgraded = member.handle().upgrade(member::UpgradeAction::Finish).await;
+    let upgraded = member.host().cluster().upgrade(member::UpgradeAction::Finish).await;
     upgraded.map_err(|error| error.to_string())?;
-    if member.handle().published().auth.is_enabled() {
+    if member.host().keyspace().published().auth.is_enabled() {
         return Ok(());
     }
     let client = Client::over(member.services());

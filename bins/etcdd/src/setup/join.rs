@@ -134,7 +134,7 @@ async fn enroll(
     // to the cluster, so use a placeholder for it.
     let mut local_flags = ctx.member_flags(&credential, &MemberFlags::new())?;
     local_flags.entry("backup-target".into()).or_insert("/".into());
-    let sans = ctx.loader.config_with(&local_flags)?.cluster.autopilot.sans;
+    let sans = ctx.loader.config_with(&local_flags)?.autopilot.sans;
 
     // Store the credential before sending it, so that the cluster recognizes a retry.
     let is_new_directory = !directory.0.exists();
@@ -160,7 +160,7 @@ async fn enroll(
     let (config, settings) = (ctx.loader.config_with(&flags)?, directory.cache().settings);
     let effective = config.with_live_settings(&settings).map_err(|error| error.to_string())?;
     if ctx.extra_flags.contains_key(context::TLS_SAN.name)
-        && !sans.is_subset(&effective.cluster.autopilot.sans)
+        && !sans.is_subset(&effective.autopilot.sans)
     {
         return Err("the cluster's shared tls-san overrides --tls-san; omit the flag, or add its \
                     names with `etcdctl config set`, and repeat this command"

@@ -21,16 +21,16 @@ use super::unit::{self, SERVICE, systemctl};
 /// Creates the data and WAL directories in advance. The member would create any missing parent
 /// directories with permissions that lock out other users.
 pub(super) fn make_directories(config: &Config) -> Result<(), String> {
-    Ok([&config.data_dir]
+    Ok([&config.storage.data_dir]
         .into_iter()
-        .chain(&config.wal_dir)
+        .chain(&config.storage.wal_dir)
         .try_for_each(|it| pki::make_directory(it))?)
 }
 
 /// Starts a temporary member in this process. The audit log is disabled, because its file would be
 /// owned by root.
 pub(super) async fn start_in_process(mut config: Config) -> Result<Member, String> {
-    config.cluster.audit.outputs.clear();
+    config.audit.outputs.clear();
     Member::start(config).await.map_err(|error| error.to_string())
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn check_backup_target(
     ctx: &SetupContext<'_>,
     config: &Config,
 ) -> Result<(), String> {
-    let backups = config.cluster.autopilot.backups.as_ref();
+    let backups = config.autopilot.backups.as_ref();
     let Some(backups) = backups.filter(|it| !it.target.contains("://")) else { return Ok(()) };
     let (target, unusable_error) =
         (&backups.target, |reason: String| format!("--backup-target is unusable: {reason}"));

@@ -64,7 +64,7 @@ pub(super) async fn select_backup(
     let overrides = is_snapshot.then(|| ("backup-target".into(), target.into())).into_iter();
     let config =
         config.with_live_settings(&overrides.collect()).map_err(|reason| reason.to_string())?;
-    let Some(mut config) = config.cluster.autopilot.backups else {
+    let Some(mut config) = config.autopilot.backups else {
         return if target.is_empty() { Ok(None) } else { Err("--backup-target is empty".into()) };
     };
     let add_advice =
@@ -215,7 +215,7 @@ pub(super) async fn reserve(
     source: &RestoreSource,
     credential: &MachineCredential,
 ) -> Result<(), String> {
-    let Some(target) = &config.cluster.autopilot.backups else {
+    let Some(target) = &config.autopilot.backups else {
         return print_line("This cluster saves no backups until you set backup-target.");
     };
     let store = backups::open(target).map_err(|error| error.to_string())?;
@@ -295,7 +295,7 @@ pub(super) fn update_registry(
 
 /// Tells the operator what the restore may have undone, and what to do next.
 pub(super) fn print_advice(source: &RestoreSource, config: &Config) -> Result<(), String> {
-    if config.cluster.autopilot.backups.is_some() && !source.recipients.is_empty() {
+    if config.autopilot.backups.is_some() && !source.recipients.is_empty() {
         eprintln!("New backups are encrypted to {}.", source.recipients);
     }
     print_line(

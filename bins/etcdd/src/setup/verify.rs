@@ -48,11 +48,12 @@ fn switch_to(user: &User) -> Result<(), String> {
 async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
     let (directory, config) = (&ctx.directory, ctx.loader.stored_config()?);
     directory.check_readable()?;
-    for path in [&directory.0, &config.data_dir].into_iter().chain(&config.wal_dir) {
+    for path in [&directory.0, &config.storage.data_dir].into_iter().chain(&config.storage.wal_dir)
+    {
         check_writable(path)?;
     }
     let (root_pem, credential) = (directory.file(MachineDir::ROOT), directory.credential()?);
-    for (_, key) in config.auth_token.split(',').filter_map(|it| it.split_once("-key=")) {
+    for (_, key) in config.auth.token.split(',').filter_map(|it| it.split_once("-key=")) {
         fs::File::open(key).map_err(|error| format!("--auth-token needs {key}: {error}"))?;
     }
     // Check the CA's expiry first, because a request would only time out, without giving the
@@ -73,7 +74,7 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
                 tls: Some(root_tls.clone()),
                 // The member runs on this machine, and a proxy may be meant for its bucket.
                 uses_https_proxy: false,
-                ..client::Options::new(config.advertise_client_urls.to_strings())
+                ..client::Options::new(config.clients.advertise_urls.to_strings())
             };
             let list_members =
                 async { Client::new(options)?.members(Consistency::Linearizable).await };
@@ -86,8 +87,10 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
                 .map_err(|_| format!("its ports are in use, but a request fails: {error}"))?
         }
     };
-    let sides =
-        [("client", &config.client_tls, &root_tls), ("peer", &config.peer_tls, &config.peer_tls)];
+    let sides = [
+        ("client", &config.clients.tls, &root_tls),
+        ("peer", &config.peers.tls, &config.peers.tls),
+    ];
     for (listener, (side, server, client)) in listeners.into_iter().zip(sides) {
         let result = check_handshake(listener, &credential.host()?, server, client).await;
         result.map_err(|reason| format!("a TLS connection to the {side} port fails: {reason}"))?;

@@ -29,7 +29,7 @@ const LEASE_TTL_S: i64 = 60;
 ///
 /// Panics if called outside a Tokio runtime.
 #[must_use]
-pub fn with_locks_and_elections(mut services: Services) -> Services {
+pub fn over(mut services: Services) -> Services {
     let locks = Arc::new(ConcurrencyService {
         services: Arc::new(services.clone()),
         pending_requests: PendingLockRequests::default(),

@@ -15,8 +15,8 @@
 //!
 //! # Where to start
 //!
-//! [`with_locks_and_elections`].
+//! [`over`].
 
 mod calls;
 
-pub use self::calls::with_locks_and_elections;
+pub use self::calls::over;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grpc::Grpc;
 use listen::{BindError, BoundSockets, ConnectionThreads, Keepalive, Listeners, PortSharing};
-use port::{HttpAccessPolicy, NoGrpc, Port};
+use port::{Access, NoGrpc, Port};
 use services::Connection;
 use tokio::sync::watch;
 use urls::Urls;
@@ -80,8 +80,8 @@ impl LocalConsole {
         let grpc = Grpc::new(source.client.remote_as_user(), options);
         let console = Console::with_guard(grpc, source, RequestGuard::Local { secret });
         // Serve no gRPC on this port, because gRPC calls would bypass the secret.
-        let port = Port::new(NoGrpc, HttpAccessPolicy::default()).with_front_end(console);
-        let service = move |_: listen::ClientInfo| port.for_connection(Connection::default());
+        let port = Port::new(NoGrpc, Access::default()).with_front_end(console);
+        let service = move |_, _| port.for_connection(Connection::default());
         let options = listen::Options::clients(STREAMS_MAX, KEEPALIVE, None);
         listeners
             .serve(

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::caller::Caller;
 use crate::extensions::{Autopilot, History, Limits, Migrate, Upgrade, traits};
-use crate::spliced::{Messages, SplicedRange, WatchPiece, recoded};
+use crate::spliced::{Messages, SplicedRange, WatchChunk, recoded};
 use crate::status::unsupported;
 
 /// Defines [`Services`] and [`Unsupported`] from the list of all services.
@@ -200,7 +200,7 @@ pub trait Watch: Send + Sync {
         &self,
         caller: &Caller,
         requests: Messages<pb::WatchRequest>,
-    ) -> Result<Messages<WatchPiece>, Status> {
+    ) -> Result<Messages<WatchChunk>, Status> {
         let responses = self.watch(caller, requests).await?;
         Ok(responses
             .map(|response| recoded::<spliced::WatchResponse>(&response?).map(Into::into))

@@ -59,6 +59,6 @@ pub use self::contract::{
 pub use self::data::Data;
 pub use self::extensions::{Autopilot, History, Limits, Migrate, Upgrade};
 pub use self::request::{RequestGrant, Unfinished};
-pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchPiece, joined, recoded};
+pub use self::spliced::{Messages, RestOfRange, SplicedRange, WatchChunk, joined, recoded};
 pub use self::status::{exhausted, status, unsupported};
 pub use self::trace::{Attribute, OpenStep, Step, Trace, Tracer, Traces};

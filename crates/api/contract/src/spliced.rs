@@ -39,7 +39,7 @@ pub struct RestOfRange {
 /// gives the encoded response.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct WatchPiece {
+pub struct WatchChunk {
     /// The fields in this chunk.
     pub fields: spliced::WatchResponse,
     /// The encoded length of the whole response if this is its first chunk, and `None` for later
@@ -57,7 +57,7 @@ impl SplicedRange {
     /// Creates a response that starts with `first` and continues with `chunks`, which total `bytes`
     /// bytes.
     #[must_use]
-    pub fn begun(first: spliced::RangeResponse, bytes: usize, chunks: Messages<Data>) -> Self {
+    pub fn partial(first: spliced::RangeResponse, bytes: usize, chunks: Messages<Data>) -> Self {
         Self { first, rest: Some(Box::new(RestOfRange { bytes, pieces: chunks })) }
     }
 
@@ -78,7 +78,7 @@ impl SplicedRange {
     }
 }
 
-impl WatchPiece {
+impl WatchChunk {
     /// Creates a chunk. For the first chunk of a response, `begins` is the length of the whole
     /// response.
     #[must_use]
@@ -87,14 +87,14 @@ impl WatchPiece {
     }
 }
 
-impl From<spliced::WatchResponse> for WatchPiece {
+impl From<spliced::WatchResponse> for WatchChunk {
     fn from(fields: spliced::WatchResponse) -> Self {
         Self { begins: Some(fields.encoded_len()), fields }
     }
 }
 
 /// Reassembles a stream of chunks into whole, decoded watch responses.
-pub fn joined(chunks: Messages<WatchPiece>) -> Messages<WatchResponse> {
+pub fn joined(chunks: Messages<WatchChunk>) -> Messages<WatchResponse> {
     let responses = stream::try_unfold(chunks, |mut chunks| async move {
         let Some(first) = chunks.try_next().await? else { return Ok(None) };
         let mut bytes = first.fields.encode_to_vec();

@@ -45,7 +45,7 @@ impl Kv for ReadOnlyStore {
         let Some(rest) = rest else { return Ok(first.into()) };
         let remaining_bytes = rest.bytes();
         let chunks = stream::try_unfold((Some(rest), self.clone()), read_remainder);
-        Ok(SplicedRange::begun(first, remaining_bytes, chunks.boxed()))
+        Ok(SplicedRange::partial(first, remaining_bytes, chunks.boxed()))
     }
 
     async fn range_stream(

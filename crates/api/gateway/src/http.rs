@@ -84,7 +84,7 @@ impl Gateway {
     }
 
     /// Makes the gateway authenticate clients by their certificates. Its port must not allow all
-    /// [origins](port::HttpAccessPolicy::origins), because a browser presents its certificate on
+    /// [origins](port::Access::origins), because a browser presents its certificate on
     /// behalf of any web page.
     #[must_use]
     pub fn with_certificate_logins(self) -> Self {

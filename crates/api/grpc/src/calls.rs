@@ -16,7 +16,7 @@ use proto::etcdserverpb::WatchRequest;
 use proto::{FAILOVER_HEADER, Method, OwnMethod, RESUME_POINTS_HEADER, spliced};
 use services::{
     Caller, Connection, Failover, Messages, PayloadKind, RequestGrant, Services, Traces, Unsent,
-    WatchPiece,
+    WatchChunk,
 };
 use tonic::codec::Codec;
 use tonic::server::Grpc as TonicGrpc;
@@ -308,14 +308,14 @@ impl Dispatcher {
         Ok(with_etcd_errors(Streaming::new_request(decoder, body, None, Some(bytes_max))))
     }
 
-    /// Builds the HTTP response that streams `chunks` to a watch client. Each [`WatchPiece`] is one
+    /// Builds the HTTP response that streams `chunks` to a watch client. Each [`WatchChunk`] is one
     /// chunk of a watch response. In the first chunk of a response, `begins` is the length of the
     /// whole response.
     pub(crate) fn watch_response(
         &self,
         method: Method,
         caller: &Caller,
-        chunks: Messages<WatchPiece>,
+        chunks: Messages<WatchChunk>,
     ) -> Response<GrpcBody> {
         let counters = self.stream_counters(method, caller);
         let counted = chunks.inspect_ok(move |chunk| {

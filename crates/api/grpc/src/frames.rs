@@ -1,7 +1,7 @@
 //! Writes the responses of a watch stream as gRPC frames.
 //!
 //! tonic needs each message whole, and keeps a buffer of that size for the lifetime of the stream.
-//! [`WatchBody`] instead sends a large message in chunks ([`WatchPiece`]s), as they are encoded.
+//! [`WatchBody`] instead sends a large message in chunks ([`WatchChunk`]s), as they are encoded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body::Frame;
 use prost::Message;
-use services::{Messages, WatchPiece};
+use services::{Messages, WatchChunk};
 use tonic::Status;
 
 use crate::unary::{PREFIX_BYTES, prefix};
@@ -28,13 +28,13 @@ const LARGE_CHUNK_BYTES: usize = 8 << 10;
 /// The HTTP response body of a watch stream.
 pub(crate) struct WatchBody {
     /// `None` once the stream has ended.
-    chunks: Option<Messages<WatchPiece>>,
+    chunks: Option<Messages<WatchChunk>>,
     /// The final status of the stream, until it has been sent in the trailers.
     status: Option<Status>,
 }
 
 impl WatchBody {
-    pub(crate) fn new(chunks: Messages<WatchPiece>) -> Self {
+    pub(crate) fn new(chunks: Messages<WatchChunk>) -> Self {
         Self { chunks: Some(chunks), status: None }
     }
 }
@@ -81,7 +81,7 @@ impl HttpBody for WatchBody {
 /// Appends a chunk to `buffer`. Only the first chunk of a message has `begins`, the length of the
 /// whole message, and is preceded by the gRPC prefix.
 fn encode_chunk(
-    WatchPiece { fields, begins, .. }: &WatchPiece,
+    WatchChunk { fields, begins, .. }: &WatchChunk,
     buffer: &mut Vec<u8>,
 ) -> Result<(), Status> {
     buffer.reserve(PREFIX_BYTES + fields.encoded_len());

@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use proto::etcdserverpb::{WatchRequest, WatchResponse};
-use services::{Caller, Messages, Services, Status, Watch, WatchPiece, async_trait, joined};
+use services::{Caller, Messages, Services, Status, Watch, WatchChunk, async_trait, joined};
 
 use self::feed::FeedTable;
 use self::stream::ClientWatchStream;
@@ -78,7 +78,7 @@ impl Watch for MergedWatches {
         &self,
         caller: &Caller,
         requests: Messages<WatchRequest>,
-    ) -> Result<Messages<WatchPiece>, Status> {
+    ) -> Result<Messages<WatchChunk>, Status> {
         Ok(ClientWatchStream::new(Arc::clone(&self.0), detached(caller), requests).boxed())
     }
 }

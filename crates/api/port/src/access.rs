@@ -15,7 +15,7 @@ use crate::responses::text_response;
 /// refuses the web pages of all other origins.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct HttpAccessPolicy {
+pub struct Access {
     /// The other origins whose web pages may send requests (`--cors`), or `*` for all.
     pub origins: BTreeSet<String>,
     /// The host names that clients may use to reach this member without TLS (`--host-whitelist`).
@@ -50,7 +50,7 @@ const CORS_HEADERS: [(HeaderName, HeaderValue); 2] = [
     ),
 ];
 
-impl HttpAccessPolicy {
+impl Access {
     /// Allows these origins and host names.
     #[must_use]
     pub fn new(origins: BTreeSet<String>, hosts: AllowList) -> Self {
@@ -208,11 +208,8 @@ mod tests {
 
     #[test]
     fn hosts_are_checked_only_without_tls() {
-        let access = HttpAccessPolicy {
-            hosts: ["a.example"].into_iter().collect(),
-            ..HttpAccessPolicy::default()
-        };
-        let status_code = |access: &HttpAccessPolicy, is_secure, host| {
+        let access = Access { hosts: ["a.example"].into_iter().collect(), ..Access::default() };
+        let status_code = |access: &Access, is_secure, host| {
             let mut connection = Connection::default();
             connection.is_secure = is_secure;
             let rejection = access.host_rejection(&connection, &request(host));
@@ -221,7 +218,7 @@ mod tests {
         assert_eq!(status_code(&access, false, "a.example:2379"), 200);
         assert_eq!(status_code(&access, false, "b.example:2379"), 421);
         assert_eq!(status_code(&access, true, "b.example:2379"), 200);
-        assert_eq!(status_code(&HttpAccessPolicy::default(), false, "b.example"), 200);
+        assert_eq!(status_code(&Access::default(), false, "b.example"), 200);
     }
 
     #[test]
@@ -229,7 +226,7 @@ mod tests {
         let origins = |values: &[&str]| values.iter().copied().map(String::from).collect();
         let allowed_origin = |origins: BTreeSet<String>, origin: &'static str| {
             let origin = (header::ORIGIN, HeaderValue::from_static(origin));
-            let access = HttpAccessPolicy { origins, ..HttpAccessPolicy::default() };
+            let access = Access { origins, ..Access::default() };
             let cors = access.cors_headers(&HeaderMap::from_iter([origin]));
             let allowed_origin = cors.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)?;
             assert_eq!(cors.len(), 3);
@@ -242,7 +239,7 @@ mod tests {
     }
 
     /// Returns whether a request with these header lines is refused.
-    fn is_refused(access: &HttpAccessPolicy, lines: &str) -> bool {
+    fn is_refused(access: &Access, lines: &str) -> bool {
         let headers = lines.split("; ").map(|line| line.split_once(": ").unwrap());
         let request = headers.fold(Request::get("/"), |head, (name, text)| head.header(name, text));
         access.refuses_origin(&request.body(()).unwrap())
@@ -250,7 +247,7 @@ mod tests {
 
     #[test]
     fn pages_of_other_origins_are_refused_unless_all_are_allowed() {
-        let open = HttpAccessPolicy::new(["*".to_owned()].into(), AllowList::default());
+        let open = Access::new(["*".to_owned()].into(), AllowList::default());
         for lines in [
             "host: 10.0.0.1:2379; origin: https://page.example",
             "host: 10.0.0.1:2379; origin: null",
@@ -262,7 +259,7 @@ mod tests {
             "host: rebound.example:2379; origin: http://rebound.example:2379; \
              upgrade: websocket; user-agent: Mozilla/5.0",
         ] {
-            assert!(is_refused(&HttpAccessPolicy::default(), lines), "{lines}");
+            assert!(is_refused(&Access::default(), lines), "{lines}");
             assert!(!is_refused(&open, lines), "{lines}");
         }
     }
@@ -270,7 +267,7 @@ mod tests {
     #[test]
     fn programs_own_pages_and_listed_origins_are_served() {
         let origins = ["https://friend.example:443".to_owned()].into();
-        let access = HttpAccessPolicy::new(origins, ["*", "listed"].into_iter().collect());
+        let access = Access::new(origins, ["*", "listed"].into_iter().collect());
         for lines in [
             "host: etcd.example:2379",
             "host: etcd.example:2379; origin: https://friend.example",

@@ -13,7 +13,7 @@
 //!
 //! # Invariants
 //!
-//! - Every request that is not a gRPC call must first pass the checks of [`HttpAccessPolicy`].
+//! - Every request that is not a gRPC call must first pass the checks of [`Access`].
 //! - An unknown path gets the same response as in etcd: a gRPC status, or Go's 404 page.
 //!
 //! # Out of scope
@@ -35,7 +35,7 @@ mod service;
 mod status;
 mod timeout;
 
-pub use self::access::{AllowList, HttpAccessPolicy, authority, is_same_origin};
+pub use self::access::{Access, AllowList, authority, is_same_origin};
 pub use self::blocking::offload_if_large;
 pub use self::draining::drain_body;
 pub use self::grpc_go::CODE_NAMES;

@@ -18,7 +18,7 @@ use proto::{Method, OwnMethod};
 use services::{Connection, async_trait};
 use tower_service::Service;
 
-use crate::access::{HttpAccessPolicy, origin_rejection};
+use crate::access::{Access, origin_rejection};
 use crate::draining::serve_and_drain;
 use crate::grpc_go::{GRPC_CONTENT_TYPE, is_grpc, unknown_method};
 use crate::redirect::{normalized_path, redirect};
@@ -123,7 +123,7 @@ pub trait FrontEnd: Send + Sync {
 #[derive(Clone)]
 struct PortRoutes<C> {
     grpc: C,
-    access: HttpAccessPolicy,
+    access: Access,
     front_ends: Vec<Arc<dyn FrontEnd>>,
     /// Serves all requests that no front end claims.
     router: Router,
@@ -132,7 +132,7 @@ struct PortRoutes<C> {
 impl<C: GrpcFrontEnd> Port<C> {
     /// Creates a port with only a gRPC front end.
     #[must_use]
-    pub fn new(grpc: C, access: HttpAccessPolicy) -> Self {
+    pub fn new(grpc: C, access: Access) -> Self {
         let router = Router::new().fallback(unknown_path);
         let routes = Arc::new(PortRoutes { grpc, access, front_ends: Vec::new(), router });
         Self { routes, served: ServedRequests::All, connection: Arc::default() }
@@ -313,10 +313,7 @@ mod tests {
     }
 
     fn send_request(path: &str, header: (&str, &str)) -> Response<Body> {
-        let access = HttpAccessPolicy {
-            hosts: ["a.example"].into_iter().collect(),
-            ..HttpAccessPolicy::default()
-        };
+        let access = Access { hosts: ["a.example"].into_iter().collect(), ..Access::default() };
         let endpoints = Router::new().route("/page", get(async || "text"));
         let mut port = Port::new(NoGrpc, access).with_front_end(Teapot).with_router(endpoints);
         let request = Request::get(path).header(header.0, header.1).body(Body::empty());
@@ -339,7 +336,7 @@ mod tests {
 
     #[test]
     fn other_origins_reach_no_front_end_router_or_grpc_service() {
-        let mut port = Port::new(NoGrpc, HttpAccessPolicy::default()).with_front_end(Teapot);
+        let mut port = Port::new(NoGrpc, Access::default()).with_front_end(Teapot);
         for (path, content_type) in [
             ("/tea/pot", "text/plain"),
             ("/x", "text/plain"),

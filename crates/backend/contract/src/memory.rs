@@ -13,7 +13,6 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
-use core::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -37,7 +36,7 @@ const UNSYNCED_MAX: usize = 1024;
 /// - The disk stores a list of snapshots of all tables, which is never empty. The first snapshot is
 ///   durable, and each unsynced batch adds another. A new view reads the last one.
 #[derive(Clone, Debug, Default)]
-pub struct MemDisk(Arc<AssertUnwindSafe<Mutex<MemDiskState>>>);
+pub struct MemDisk(Arc<Mutex<MemDiskState>>);
 
 #[derive(Debug)]
 struct MemDiskState {

@@ -263,7 +263,7 @@ impl Manifest {
     /// Returns whether the `later` backup records that this backup's source member was afterwards
     /// found to be corrupt, or was repaired.
     pub fn is_distrusted_by(&self, later: &Self) -> bool {
-        later.provenance().found_source_corrupt(self.provenance(), self.origin.raft_index)
+        later.provenance().is_source_corrupt(self.provenance(), self.origin.raft_index)
     }
 
     /// Describes the kind of the backup for an operator, with the reason if it is full.

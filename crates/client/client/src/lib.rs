@@ -41,7 +41,7 @@
 //!
 //! # Where to start
 //!
-//! Read the [`guide`] and [`Client`]. Then see `retry_policy.rs` and `call.rs` for retries,
+//! Read `docs/guide/rust-client.md` and [`Client`]. `retry_policy.rs` and `call.rs` have retries,
 //! `liveness.rs` for detecting frozen members, and `watch/session.rs` for resuming watches.
 
 mod auth;
@@ -54,7 +54,6 @@ mod connection;
 mod download;
 mod election;
 mod error;
-pub mod guide;
 mod history;
 mod incoming;
 mod inspect;

@@ -3,7 +3,7 @@
 //! a whole cluster with retries (`RemoteCluster`).
 //!
 //! The `_spliced` methods are the same RPCs, but their responses keep key-value records in wire
-//! format, so that they can be passed on without decoding. A `WatchPiece` is such a watch response,
+//! format, so that they can be passed on without decoding. A `WatchChunk` is such a watch response,
 //! or a chunk of one. `Messages` is a boxed stream.
 
 use futures_util::TryStreamExt;
@@ -13,7 +13,7 @@ use proto::{
 };
 use services::{
     Auth, Autopilot, Caller, Cluster, Election, Health, History, Inspect, Kv, Lease, Limits, Lock,
-    Maintenance, Messages, Migrate, Repair, SplicedRange, Upgrade, Watch, WatchPiece, async_trait,
+    Maintenance, Messages, Migrate, Repair, SplicedRange, Upgrade, Watch, WatchChunk, async_trait,
 };
 use tonic::Status;
 
@@ -74,7 +74,7 @@ calls! {
     watch: Watch {
         duplex WatchWatch watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse>;
         duplex WatchWatch watch_spliced(Messages<pb::WatchRequest>)
-            -> Messages<WatchPiece> => to_spliced_watch;
+            -> Messages<WatchChunk> => to_spliced_watch;
     }
     lease: Lease {
         unary LeaseLeaseGrant lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
@@ -213,6 +213,6 @@ fn to_spliced_range(response: spliced::RangeResponse) -> SplicedRange {
     response.into()
 }
 
-fn to_spliced_watch(responses: Messages<spliced::WatchResponse>) -> Messages<WatchPiece> {
-    Box::pin(responses.map_ok(WatchPiece::from))
+fn to_spliced_watch(responses: Messages<spliced::WatchResponse>) -> Messages<WatchChunk> {
+    Box::pin(responses.map_ok(WatchChunk::from))
 }

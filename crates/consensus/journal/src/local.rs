@@ -64,7 +64,7 @@ impl LocalReplica {
     /// Returns whether entries are waiting because the state machine is busy with earlier ones.
     pub(crate) fn has_backlog(&self) -> bool {
         // `handed` is the index of the last entry that was passed to the state machine.
-        self.apply_progress.handed() < self.last().index
+        self.apply_progress.delivered() < self.last().index
     }
 
     /// Returns whether the cache can accept more entries. This log uses only half of the cache
@@ -115,7 +115,7 @@ impl LocalReplica {
         while let Some(effect) = self.apply_progress.next(last, &self.log, bytes_max) {
             outbox.push(effect);
         }
-        self.log.evict(self.apply_progress.handed(), 0);
+        self.log.evict(self.apply_progress.delivered(), 0);
     }
 
     pub(crate) fn persisted(&mut self, ticket: WriteTicket) {
@@ -126,7 +126,7 @@ impl LocalReplica {
     /// that were already in the log at startup are read back.
     pub(crate) fn entries_read(&mut self, first: Index, entries: &[Entry]) -> Option<Effect> {
         // `genuine` drops the entries that were trimmed or replaced during the read.
-        self.apply_progress.read(first, self.log.genuine(first, entries))
+        self.apply_progress.read(first, self.log.still_valid(first, entries))
     }
 
     pub(crate) fn applied(&mut self, index: Index) {

@@ -206,9 +206,9 @@ impl Raft {
             }
         }
         assert!(
-            self.apply_progress.handed() <= self.state.commit,
+            self.apply_progress.delivered() <= self.state.commit,
             "entry {} was delivered, but only {} is committed",
-            self.apply_progress.handed(),
+            self.apply_progress.delivered(),
             self.state.commit
         );
         let bytes_max = self.config.limits.cached_bytes_max;
@@ -225,7 +225,7 @@ impl Raft {
     /// Returns the index up to which cached entries are no longer needed. They have reached the
     /// state machine and, on a leader, every peer.
     fn last_unneeded_index(&self) -> Index {
-        let handed = self.apply_progress.handed();
+        let handed = self.apply_progress.delivered();
         let RoleState::Leader(leading) = &self.role else { return handed };
         leading.peers.values().fold(handed, |lowest, peer| lowest.min(peer.matched))
     }
@@ -408,7 +408,7 @@ impl Consensus for Raft {
         self.advance_clock(now);
         // The log may have changed during the read. `genuine` drops the entries that were trimmed
         // or replaced.
-        let still_valid = self.log.genuine(first, &entries);
+        let still_valid = self.log.still_valid(first, &entries);
         if let Some(effect) = self.apply_progress.read(first, still_valid) {
             self.outbox.push(effect);
         }
@@ -426,7 +426,7 @@ impl Consensus for Raft {
 
     fn trimmed(&mut self, marker: &Marker) {
         let index = marker.position.index;
-        let handed = self.apply_progress.handed();
+        let handed = self.apply_progress.delivered();
         assert!(index <= handed, "trimmed up to {index}, but delivered only up to {handed}");
         self.log.trim(index);
     }

@@ -57,7 +57,7 @@ impl Raft {
         self.pending_io.log_reads.remove(&first);
         self.with_peers(|peers, sender| {
             // `genuine` drops the entries that were trimmed or replaced during the read.
-            let still_valid = sender.log.genuine(first, entries);
+            let still_valid = sender.log.still_valid(first, entries);
             for (id, peer) in peers.filter(|(_, peer)| peer.log_read == Some(first)) {
                 peer.log_read = None;
                 // If the log was trimmed during the read, the term of the entry before `first` is

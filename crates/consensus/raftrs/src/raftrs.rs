@@ -513,7 +513,7 @@ impl Consensus for Raftrs {
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
         self.advance_time(now);
         // `genuine` drops the entries that were trimmed or replaced during the read.
-        let still_valid = self.log().genuine(first, &entries);
+        let still_valid = self.log().still_valid(first, &entries);
         if let Some(effect) = self.apply_progress.read(first, still_valid) {
             self.outbox.push(effect);
         }
@@ -539,7 +539,7 @@ impl Consensus for Raftrs {
 
     fn trimmed(&mut self, marker: &Marker) {
         let index = marker.position.index;
-        let handed = self.apply_progress.handed();
+        let handed = self.apply_progress.delivered();
         assert!(index <= handed, "trimmed up to {index}, but delivered only up to {handed}");
         self.raw.mut_store().log.trim(index);
     }

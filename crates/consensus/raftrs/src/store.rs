@@ -126,7 +126,7 @@ impl RaftrsStorage {
         } else {
             let offset = self.fetched.iter().position(|entry| entry.index == first)?;
             // `genuine` drops the entries that were trimmed or replaced since the read.
-            let still_valid = self.log.genuine(first, &self.fetched[offset..]);
+            let still_valid = self.log.still_valid(first, &self.fetched[offset..]);
             fitting(still_valid.iter().take_while(|entry| entry.index <= last), bytes_max)
         };
         let entries: Vec<_> = entries.into_iter().map(entry_to_library).collect();

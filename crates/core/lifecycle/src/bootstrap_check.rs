@@ -226,7 +226,7 @@ impl BootstrapCheck {
             return view
                 .members
                 .is_majority(is_etcdd_only)
-                .then_some(Effect::Stop(StopReason::LeftOpen));
+                .then_some(Effect::Stop(StopReason::PeersAreEtcddOnly));
         }
         // In these log messages, a "founder" is a bootstrap member, and "opening" the cluster makes
         // it a mixed cluster.

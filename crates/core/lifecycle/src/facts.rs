@@ -241,7 +241,7 @@ impl MemberView {
             revision: state.snapshot.revision().0,
             last: state.applied,
             timeline: Arc::clone(state.timeline()),
-            is_mixed: state.open_version().is_some(),
+            is_mixed: state.mixed_version().is_some(),
             is_undecided: state.is_undecided(),
             is_auth_enabled: state.auth.is_enabled() && state.out_of_service().is_none(),
             has_leader: false,

@@ -131,7 +131,7 @@ impl ProbedPeer {
             ProbeOutcome::Runs(PeerProgram::Etcd(_), _) | ProbeOutcome::NeedsEtcdProtocol(_) => {
                 true
             }
-            ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.open_at.is_some(),
+            ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.mixed_version.is_some(),
             _ => false,
         }
     }
@@ -152,7 +152,7 @@ impl ProbedPeer {
     pub(crate) fn is_etcdd_only(&self) -> bool {
         match self.software() {
             None | Some(PeerProgram::Etcd(_)) => false,
-            Some(PeerProgram::Etcdd(status)) => !status.suits_open_cluster(),
+            Some(PeerProgram::Etcdd(status)) => !status.suits_mixed_cluster(),
             Some(_) => true,
         }
     }
@@ -163,7 +163,7 @@ impl ProbedPeer {
             ProbeOutcome::Runs(PeerProgram::Etcd(_), version) => {
                 version.filter(|reported| *reported > UNDECIDED_VERSION)
             }
-            ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.open_at,
+            ProbeOutcome::Runs(PeerProgram::Etcdd(status), _) => status.mixed_version,
             _ => None,
         }
     }

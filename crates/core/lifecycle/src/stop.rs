@@ -61,7 +61,7 @@ pub enum StopReason {
         "a majority of the voters has left etcd for a closed cluster, so this member needs a copy \
          of their data"
     )]
-    LeftOpen,
+    PeersAreEtcddOnly,
     /// The Raft log failed, or its data cannot be trusted.
     #[error("the raft log failed: {0}")]
     Log(raftlog::Fault),

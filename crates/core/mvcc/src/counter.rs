@@ -16,7 +16,7 @@ use crate::reader::Reader;
 
 /// Counts an interval with the help of a scan that reads its first keys in order.
 ///
-/// The scan reports each key to [`meet`](Self::meet). The reported keys do not have to be scanned
+/// The scan reports each key to [`add_key`](Self::add_key). The reported keys do not have to be scanned
 /// again when the interval's first block is counted.
 pub struct Counter<'a> {
     /// The block after the one that contains the interval's start.
@@ -32,7 +32,7 @@ pub struct Counter<'a> {
 
 impl Counter<'_> {
     /// Reports the next live key of the interval. No key may be skipped.
-    pub fn meet(&mut self, key: &[u8]) {
+    pub fn add_key(&mut self, key: &[u8]) {
         if self.reached_second_block {
             return;
         }

@@ -67,7 +67,7 @@ impl Reader<'_> {
     /// Fails if the engine reports a fault. The inner error means that the revision is compacted or
     /// in the future.
     pub fn hash(&self, scope: HashScope) -> Result<Result<Hash, Refused>, Fault> {
-        self.hash_with(scope, Self::keeps_any)
+        self.hash_with(scope, Self::retains_any_key)
     }
 
     /// Computes the legacy hash of etcdd releases up to 0.1.2. It differs from [`hash`](Self::hash)
@@ -90,7 +90,7 @@ impl Reader<'_> {
     /// # Errors
     ///
     /// Fails if the engine reports a fault.
-    pub fn keeps_any(&self, at: Revision) -> Result<bool, Fault> {
+    pub fn retains_any_key(&self, at: Revision) -> Result<bool, Fault> {
         let (mut has_older_key, mut has_created_key) = (false, false);
         let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead: 1 };
         self.scan(&Interval::all(), at, walk, &mut |record| {

@@ -263,7 +263,7 @@ impl Provenance {
     /// Returns whether this cluster found the backup's source member to be corrupt after Raft index
     /// `index`.
     #[must_use]
-    pub fn found_source_corrupt(&self, backup: &Self, index: u64) -> bool {
+    pub fn is_source_corrupt(&self, backup: &Self, index: u64) -> bool {
         let is_later_corruption = |corruption: &Corruption| {
             corruption.member == backup.member && corruption.index > index
         };
@@ -404,11 +404,8 @@ mod tests {
         ] {
             assert_eq!(cluster.continuity(&<_>::default(), &backup, index, hashes), expected);
         }
-        assert_eq!(
-            [9, 10].map(|index| repaired.found_source_corrupt(&backup, index)),
-            [true, false]
-        );
-        assert!(!repaired.found_source_corrupt(&Provenance { member: 8, ..backup }, 9));
+        assert_eq!([9, 10].map(|index| repaired.is_source_corrupt(&backup, index)), [true, false]);
+        assert!(!repaired.is_source_corrupt(&Provenance { member: 8, ..backup }, 9));
     }
 
     fn ledger(identity: u64) -> BackupLedger {

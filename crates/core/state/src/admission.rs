@@ -5,7 +5,7 @@
 //! the proposer lacks: the Raft node rejects proposals when the leader's disk is full, and the
 //! state machine enforces alarms and the exact quota when it applies the entry.
 
-use crate::open::Forbidden;
+use crate::mixed::Forbidden;
 use crate::{Command, MemberChange, Published, StorageQuota, cost};
 
 /// A write that is about to be proposed.

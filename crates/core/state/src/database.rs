@@ -19,7 +19,7 @@
 //! version: see `database/open.rs`.
 
 mod loading;
-mod open;
+mod mixed;
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -38,7 +38,7 @@ pub use self::loading::{
     CompactionRevisions, DatabaseFile, bump_revision, compare, compare_mixed, load, load_limits,
     set_members, set_timeline, stored_revision,
 };
-pub use self::open::{MixedClusterState, dump_for_etcd, stream_from_etcd, stream_out_of_service};
+pub use self::mixed::{MixedClusterState, dump_for_etcd, stream_from_etcd, stream_out_of_service};
 use crate::level::{CommonVersion, Level, Version};
 use crate::published::Published;
 use crate::records::limits::Limits;

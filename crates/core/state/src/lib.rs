@@ -15,7 +15,7 @@
 //! itself stores members, alarms, versions and [`Limits`]. It also decides when the leader compacts
 //! history.
 //!
-//! A command's result is a [`Verdict`], or a [`Refusal`] if it is rejected, which happens
+//! A command's result is a [`Outcome`], or a [`Refusal`] if it is rejected, which happens
 //! identically on every member. A [`Fault`] is a disk or data error, which stops the member. A
 //! command [`Level`] is the set of commands and rules that a cluster has enabled.
 //!
@@ -31,7 +31,7 @@
 //!   member that applies it.
 //! - A refused command changes nothing, with one exception: see [`Refusal::NoSpace`].
 //! - At the first command [`Level`], an entry proposed by etcd has the same effect as in etcd, so
-//!   that etcd and etcdd can form a mixed cluster: see [`open`].
+//!   that etcd and etcdd can form a mixed cluster: see [`mixed`].
 //!
 //! # Out of scope
 //!
@@ -50,7 +50,7 @@ pub mod admission;
 pub mod check;
 pub mod database;
 pub mod describe;
-pub mod open;
+pub mod mixed;
 pub mod permit;
 pub mod read;
 pub mod v2;
@@ -63,13 +63,13 @@ mod export;
 mod halt;
 mod level;
 mod machine;
+mod outcome;
 mod published;
 mod queries;
 mod records;
 mod refusal;
 mod retention;
 mod tables;
-mod verdict;
 
 #[cfg(test)]
 mod tests;
@@ -87,6 +87,7 @@ pub use export::{StateExport, TABLES};
 pub use halt::Halt;
 pub use level::{CommonVersion, Level, Version};
 pub use machine::{AppliedBatch, CompactionProgress, Machine, TimeToLive};
+pub use outcome::{Completion, Outcome};
 pub use published::Published;
 pub use queries::remainder::{JoinParallel, RangeFragment, RangeRemainder};
 pub use queries::response::RESPONSE_BYTES_MAX;
@@ -101,7 +102,6 @@ pub use records::users::{AuthCommandReport, TokenChange};
 pub use refusal::Refusal;
 pub use retention::Retention;
 pub use tables::applied_position;
-pub use verdict::{Completion, Verdict};
 
 /// A command as it is stored in a log entry. [`CommandOp::of`] identifies what it does.
 pub use proto::etcdserverpb::InternalRaftRequest as Command;

@@ -142,10 +142,10 @@ pub(crate) enum PermissionRules {
 }
 
 impl PermissionRules {
-    /// Returns the rules for a cluster at this level. `open_version` is the etcd version that may
+    /// Returns the rules for a cluster at this level. `mixed_version` is the etcd version that may
     /// join the cluster, or `None` if only etcdd may.
-    pub(crate) fn of(level: Level, open_version: Option<Version>) -> Self {
-        match open_version {
+    pub(crate) fn of(level: Level, mixed_version: Option<Version>) -> Self {
+        match mixed_version {
             Some(version) if version < Version::etcd(7) => Self::Etcd(TreeOrder::ByKey),
             None if !level.has_imported_rules() => Self::FromEmptyKey,
             None if level < Level::CORRECTED => Self::KeyOfReversedRange,

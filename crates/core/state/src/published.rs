@@ -60,7 +60,7 @@ pub struct Published {
     pub(crate) registry: Arc<Registry>,
     pub(crate) timeline: Arc<Timeline>,
     pub(crate) v2: Summary,
-    pub(crate) open_version: Option<Version>,
+    pub(crate) mixed_version: Option<Version>,
     pub(crate) floor: Option<Position>,
     pub(crate) out_of_service: Option<Arc<OutOfService>>,
 }
@@ -98,7 +98,7 @@ impl Published {
     /// leader has seen the versions of all members yet.
     #[must_use]
     pub fn is_undecided(&self) -> bool {
-        self.open_version.is_none()
+        self.mixed_version.is_none()
             && self.level == Level::FIRST
             && self.cluster_version <= Some(INITIAL_VERSION)
     }
@@ -125,7 +125,7 @@ impl Published {
     /// and the level is never lowered.
     #[must_use]
     pub fn agreed(&self, supported: &[Option<CommonVersion>]) -> Option<CommonVersion> {
-        if self.open_version.is_some() {
+        if self.mixed_version.is_some() {
             return None;
         }
         // Raise nothing unless all members have responded, because a missing member may support
@@ -146,11 +146,11 @@ impl Published {
         (has_changed || lacks_timeline).then_some(CommonVersion { version, level })
     }
 
-    /// Returns the version that this member reports to etcd in a [mixed cluster](crate::open), or
+    /// Returns the version that this member reports to etcd in a [mixed cluster](crate::mixed), or
     /// `None` in an etcdd-only cluster. This does not read the engine.
     #[must_use]
-    pub fn open_version(&self) -> Option<Version> {
-        self.open_version
+    pub fn mixed_version(&self) -> Option<Version> {
+        self.mixed_version
     }
 
     /// Returns the reason why this state's keys, leases and users must not be served, or `None` if

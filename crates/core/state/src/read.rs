@@ -23,7 +23,8 @@ pub use crate::queries::range::ReadBudget;
 use crate::queries::response::RESPONSE_BYTES_MAX;
 use crate::refusal::{Refusal, header};
 use crate::tables::{
-    self, APPLIED, CLUSTER, FLOOR, META, OPEN, STATE_TABLES, TABLES_AFTER_FIRST_RELEASE, V2_INDEX,
+    self, APPLIED, CLUSTER, FLOOR, META, MIXED_VERSION, STATE_TABLES, TABLES_AFTER_FIRST_RELEASE,
+    V2_INDEX,
 };
 
 /// Executes a range request that has passed [`check::range`](crate::check::range).
@@ -249,7 +250,7 @@ fn hash_response(
 ///
 /// The applied position is excluded, as in etcd, because even an entry that changes nothing
 /// advances it. The [log floor](Published::floor), the [etcd version of a mixed
-/// cluster](Published::open_version) and etcd's v2 index are excluded because they depend on how a
+/// cluster](Published::mixed_version) and etcd's v2 index are excluded because they depend on how a
 /// member joined.
 ///
 /// # Errors
@@ -276,7 +277,7 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
                 crc.update(table.name.as_bytes());
             }
             let excluded =
-                [(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, OPEN), (CLUSTER, V2_INDEX)];
+                [(META, APPLIED), (CLUSTER, FLOOR), (CLUSTER, MIXED_VERSION), (CLUSTER, V2_INDEX)];
             if !excluded.contains(&(table, key)) {
                 crc.update(key);
                 crc.update(value);

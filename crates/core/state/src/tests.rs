@@ -13,7 +13,7 @@ mod leases;
 mod levels;
 mod limits;
 mod members;
-mod open;
+mod mixed;
 mod ranges;
 mod recorded_responses;
 mod retention;

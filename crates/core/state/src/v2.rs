@@ -1,7 +1,7 @@
 //! The state machine's interface for etcd's v2 API. The store itself is in the `v2store` crate.
 //!
 //! ```text
-//!   Request ──► command ──► log ──► Verdict::V2
+//!   Request ──► command ──► log ──► Outcome::V2
 //!   Published::v2 ──► Store::get, Watch::poll
 //! ```
 //!
@@ -10,7 +10,7 @@
 //! propose that request at [`Store::next_expiry_ns`].
 //!
 //! A request is proposed as an [`OwnCommand::V2`](crate::OwnCommand::V2), and its response is a
-//! [`Verdict::V2`](crate::Verdict::V2).
+//! [`Outcome::V2`](crate::Outcome::V2).
 
 use auth::Auth;
 use backend::{Fault, View};

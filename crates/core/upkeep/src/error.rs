@@ -111,7 +111,7 @@ pub enum RepairError {
         "a cluster that is open for etcd has no repairs; replace the member, or close the cluster \
          with `etcdctl migrate finish`"
     )]
-    OpenCluster,
+    MixedCluster,
     /// The voters changed during the repair: the copy's membership lists different voters than
     /// those whose digests were compared.
     #[error("the copy has other voters than those that were asked")]

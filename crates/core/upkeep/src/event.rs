@@ -7,7 +7,7 @@
 use alloc::sync::Arc;
 
 use state::Published;
-use state::open::ClusterTransition;
+use state::mixed::ClusterTransition;
 use units::{NodeId, Revision, Term, Time};
 
 use crate::config::Introduction;

@@ -185,7 +185,7 @@ impl Upkeep {
                 self.migration.request(&mut self.io, id, transition);
             }
             Event::Repair(member) if !self.facts.policy().allows_repairs => {
-                let outcome = Err(RepairError::OpenCluster);
+                let outcome = Err(RepairError::MixedCluster);
                 self.io.effects.push_back(Effect::RepairEnded { member, outcome });
             }
             Event::Repair(member) => self.repair_requests.request(&mut self.io, member),
@@ -366,7 +366,7 @@ impl Upkeep {
             RepairAction::Begin | RepairAction::ListVoters | RepairAction::Prepare
                 if !facts.policy().allows_repairs =>
             {
-                Err(RepairError::OpenCluster)
+                Err(RepairError::MixedCluster)
             }
             RepairAction::Begin => self.repair.start(io, facts).map(PeerResponse::Done),
             RepairAction::Outcome => self.repair.outcome()?.clone().map(PeerResponse::Done),

@@ -20,7 +20,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use state::open::ClusterTransition;
+use state::mixed::ClusterTransition;
 use state::{Level, Members, Published, Refusal, Version};
 use tracing::warn;
 use units::Time;
@@ -147,7 +147,7 @@ impl MigrationRequest {
                 .map(|_| PhaseResult::Next(ReadingState(io.run(Task::ReportState), None))),
             ReadingState(task, state) => io.result(*task)?.and_then(|_| {
                 let state = state.take().expect("the task has reported a state");
-                self.etcd_version = state.open_version();
+                self.etcd_version = state.mixed_version();
                 check_state(io.now, transition, &state)
             }),
             CheckingMembers(members, blockers, poll) => {
@@ -159,13 +159,13 @@ impl MigrationRequest {
                     false => has_different_auth(peer, digest),
                 };
                 let responses = poll.wait(io, members, lags)?;
-                let is_open = facts.state.open_version().is_some()
-                    || statuses(&responses).any(|peer| peer.is_open);
+                let is_mixed = facts.state.mixed_version().is_some()
+                    || statuses(&responses).any(|peer| peer.is_mixed);
                 blockers.extend(members.current.keys().filter_map(|id| {
                     let reason = blocker_in_response(transition, responses.get(id), digest)?;
                     Some(format!("{} {reason}", facts.describe(*id)))
                 }));
-                Ok(if !reopens && !is_open {
+                Ok(if !reopens && !is_mixed {
                     // No member considers the cluster mixed, so there is nothing to finish. It is
                     // at the first level only because nobody has run `upgrade finish`.
                     done
@@ -183,7 +183,7 @@ impl MigrationRequest {
                 _ => Ok(PhaseResult::Next(Confirming(StatusPoll::new(io.now)))),
             },
             Confirming(poll) => {
-                let has_applied = |peer: &PeerStatusReport| peer.is_open == reopens;
+                let has_applied = |peer: &PeerStatusReport| peer.is_mixed == reopens;
                 let members = &facts.state.members;
                 let responses = poll.wait(io, members, |peer| !has_applied(peer));
                 if responses.is_none() {
@@ -245,7 +245,7 @@ impl StatusPoll {
 /// Returns this member's response to [`PeerRequest::Status`].
 pub(crate) fn status(facts: &UpkeepFacts) -> PeerStatusReport {
     PeerStatusReport {
-        is_open: facts.state.open_version().is_some(),
+        is_mixed: facts.state.mixed_version().is_some(),
         level: facts.state.level.0.into(),
         supported_level: facts.config.supported.level.0.into(),
         speaks_etcd: facts.config.speaks_etcd,
@@ -269,7 +269,7 @@ fn check_state(
         ClusterTransition::Reopen(version) => state.obstacles_to_reopen(*version)?,
     };
     // The cluster is already mixed, with another etcd version, so polling cannot change the result.
-    if state.open_version().is_some() && !blockers.is_empty() {
+    if state.mixed_version().is_some() && !blockers.is_empty() {
         return Ok(PhaseResult::End(blocked(blockers)));
     }
     Ok(PhaseResult::Next(MigrationPhase::CheckingMembers(
@@ -285,7 +285,9 @@ fn check_state(
 fn is_complete(transition: &ClusterTransition, state: &Published) -> bool {
     match transition {
         ClusterTransition::Finish => state.level > Level::FIRST,
-        ClusterTransition::Reopen(version) => state.open_version() == Some(version.without_patch()),
+        ClusterTransition::Reopen(version) => {
+            state.mixed_version() == Some(version.without_patch())
+        }
     }
 }
 
@@ -378,7 +380,7 @@ mod tests {
     const VERSION: Version = Version { major: 3, minor: 6, patch: 0 };
 
     const READY: PeerStatusReport = PeerStatusReport {
-        is_open: false,
+        is_mixed: false,
         level: 7,
         supported_level: 7,
         speaks_etcd: true,
@@ -390,7 +392,7 @@ mod tests {
     fn finishing_only_needs_a_response_from_each_member() {
         let no_response = blocker_in_status(&ClusterTransition::Finish, None);
         assert_eq!(no_response, Some("runs etcd, or is not reachable"));
-        let open = PeerStatusReport { is_open: true, level: 0, ..READY };
+        let open = PeerStatusReport { is_mixed: true, level: 0, ..READY };
         assert_eq!(blocker_in_status(&ClusterTransition::Finish, Some(open)), None);
     }
 

@@ -213,7 +213,7 @@ pub struct PeerStatusReport {
     /// Whether the cluster is mixed (open to etcd members), according to the member's applied
     /// state.
     #[prost(bool, tag = "1")]
-    pub is_open: bool,
+    pub is_mixed: bool,
     /// The command level of the member's applied state.
     #[prost(uint32, tag = "2")]
     pub level: u32,
@@ -521,7 +521,7 @@ mod tests {
     fn status_and_blocked_responses_round_trip() {
         assert_eq!(PeerRequest::from_wire(b"\x01\x4a\x00"), Some(PeerRequest::Status(())));
         let status = PeerStatusReport {
-            is_open: true,
+            is_mixed: true,
             level: 0,
             supported_level: 7,
             ..PeerStatusReport::default()

@@ -24,9 +24,9 @@ pub(crate) struct UpkeepPolicy {
 
 impl UpkeepPolicy {
     pub(crate) fn of(state: &Published) -> Self {
-        // `open_version` is the etcd version of a mixed cluster, and `None` in an etcdd-only
+        // `mixed_version` is the etcd version of a mixed cluster, and `None` in an etcdd-only
         // cluster.
-        let mixed_version = state.open_version();
+        let mixed_version = state.mixed_version();
         Self {
             pinned: mixed_version.map(|version| CommonVersion { version, level: Level::FIRST }),
             compares_with_etcd: mixed_version.is_some(),

@@ -34,18 +34,33 @@ pub struct WeightedUrl {
     pub weight: u16,
 }
 
+/// Why the SRV records of a [`Domain`] were not found. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+pub enum DiscoveryError {
+    /// The resolver's settings are unusable, or the lookup of the client URLs failed.
+    #[error(transparent)]
+    Lookup(LookupError),
+    /// The lookup of the peer URLs failed.
+    #[error("error querying DNS SRV records for {label} {error}")]
+    PeerLookup {
+        /// The first label of the name, such as `_etcd-server-ssl`.
+        label: String,
+        /// The cause.
+        error: LookupError,
+    },
+}
+
 impl Domain {
     /// Looks up the `https` URLs and the `http` URLs, and returns the two results in that order. A
-    /// successful result is a non-empty list, sorted by priority. Error messages match Go's.
-    pub fn urls(&self, service: Service) -> [Result<Vec<String>, String>; 2] {
+    /// successful result is a non-empty list, sorted by priority.
+    pub fn urls(&self, service: Service) -> [Result<Vec<String>, DiscoveryError>; 2] {
         let urls =
             |records: Vec<WeightedUrl>| records.into_iter().map(|record| record.url).collect();
         self.records(service).map(|result| result.map(urls))
     }
 
     /// Like [`urls`](Self::urls), but includes priorities and weights.
-    pub fn records(&self, service: Service) -> [Result<Vec<WeightedUrl>, String>; 2] {
-        let resolver = DnsResolver::from_system();
+    pub fn records(&self, service: Service) -> [Result<Vec<WeightedUrl>, DiscoveryError>; 2] {
         let service_name = match service {
             Service::Clients => "etcd-client",
             Service::Peers => "etcd-server",
@@ -53,13 +68,11 @@ impl Domain {
         let dash = if self.suffix.is_empty() { "" } else { "-" };
         [("https", "-ssl"), ("http", "")].map(|(scheme, ssl)| {
             let label = format!("_{service_name}{ssl}{dash}{}", self.suffix);
-            let result = resolver
-                .as_ref()
-                .map_err(ToString::to_string)?
-                .lookup(&format!("{label}._tcp.{}", self.name));
+            let resolver = DnsResolver::from_system().map_err(DiscoveryError::Lookup)?;
+            let result = resolver.lookup(&format!("{label}._tcp.{}", self.name));
             let records = result.map_err(|error| match service {
-                Service::Clients => error.to_string(),
-                Service::Peers => format!("error querying DNS SRV records for {label} {error}"),
+                Service::Clients => DiscoveryError::Lookup(error),
+                Service::Peers => DiscoveryError::PeerLookup { label, error },
             })?;
             let urls = records.iter().map(|record| {
                 // etcd's clients keep the trailing dot of a host name, and its members drop it.

@@ -12,6 +12,6 @@ mod domain;
 mod resolver;
 mod reverse;
 
-pub use domain::{Domain, Service, WeightedUrl, has_records};
+pub use domain::{DiscoveryError, Domain, Service, WeightedUrl, has_records};
 pub use resolver::{LookupError, ServerFailure};
 pub use reverse::reverse_names;

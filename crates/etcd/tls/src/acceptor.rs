@@ -16,7 +16,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::address::check_address;
 use crate::files::TlsFiles;
-use crate::go_messages::{HandshakeFailure, in_words};
+use crate::go_messages::{HandshakeFailure, describe_error};
 use crate::names::Names;
 use crate::reloading::Reloading;
 use crate::revocations::Revocations;
@@ -233,7 +233,7 @@ impl LoadedServerTls {
     fn configure(&self, slot: &RejectionSlot) -> Result<ServerConfig, Error> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.protocol.versions())
-            .map_err(|error| Error::Tls(in_words(&error)))?;
+            .map_err(|error| Error::Tls(describe_error(&error)))?;
         let builder = match &self.client_rules {
             Some(rules) => {
                 builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(rules, slot)))

@@ -20,8 +20,8 @@ pub async fn check_address(
     certificate: &CertificateDer<'_>,
     client_ip: IpAddr,
 ) -> Result<(), Refused> {
-    let parse_error = |why| Refused { why, names: Names::default() };
-    let names = Names::of(certificate).map_err(parse_error)?;
+    let names = Names::of(certificate)
+        .map_err(|error| Refused { why: error.to_string(), names: Names::default() })?;
     let client_ip = client_ip.to_canonical();
     let has_no_sans = names.addresses.is_empty() && names.hosts.is_empty();
     if has_no_sans

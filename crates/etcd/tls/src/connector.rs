@@ -31,7 +31,7 @@ use tower_service::Service;
 use urls::Url;
 
 use crate::files::{ReadIdentity, TlsFiles};
-use crate::go_messages::{HandshakeFailure, in_words};
+use crate::go_messages::{HandshakeFailure, describe_error};
 use crate::proxy::{ProxyRules, direct_or_proxied, open_tunnel};
 use crate::reloading::Reloading;
 use crate::revocations::{Revocable, Revocations};
@@ -502,7 +502,7 @@ impl LoadedClientTls {
             ServerVerifier::new(server_rules.as_ref(), algorithms, &RejectionSlot::default());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(settings.protocol.versions())
-            .map_err(|error| Error::Tls(in_words(&error)))?
+            .map_err(|error| Error::Tls(describe_error(&error)))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match own {

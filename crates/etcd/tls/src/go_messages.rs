@@ -34,7 +34,7 @@ impl HandshakeFailure {
     pub(crate) fn from_io_error(error: &io::Error, refused: Option<&Refused>) -> Self {
         match (error.get_ref().and_then(|error| error.downcast_ref::<Error>()), refused) {
             (Some(Error::InvalidCertificate(_)), Some(refused)) => refused.clone().into(),
-            (Some(error), _) => Self::new(in_words(error)),
+            (Some(error), _) => Self::new(describe_error(error)),
             (None, _) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Self { was_closed_early: true, ..Self::new("EOF".to_owned()) }
             }
@@ -46,7 +46,7 @@ impl HandshakeFailure {
 /// Returns the error message for a `rustls` error, using Go's wording if Go has an equivalent
 /// error.
 #[must_use]
-pub fn in_words(error: &Error) -> String {
+pub fn describe_error(error: &Error) -> String {
     match error {
         Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_message(*alert)),
         Error::InconsistentKeys(_) => "tls: private key does not match public key".to_owned(),
@@ -134,7 +134,7 @@ mod tests {
         AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible, PeerMisbehaved,
     };
 
-    use super::{HandshakeFailure, in_words};
+    use super::{HandshakeFailure, describe_error};
     use crate::{Names, Refused};
 
     #[test]
@@ -156,7 +156,7 @@ mod tests {
             ),
             (PeerMisbehaved::MissingKeyShare.into(), "tls: peer misbehaved: missing key share"),
         ] {
-            assert_eq!(in_words(&error), expected);
+            assert_eq!(describe_error(&error), expected);
         }
     }
 

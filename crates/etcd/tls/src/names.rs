@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
 
-use crate::x509::Certificate;
+use crate::x509::{Certificate, InvalidCertificate};
 
 /// The names in a certificate: its subject, and its DNS and IP SANs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,8 +25,8 @@ impl Names {
     /// # Errors
     ///
     /// Returns an error with Go's message if the certificate is malformed.
-    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
-        Ok(Self::from(&Certificate::parse(certificate).map_err(|error| error.to_string())?))
+    pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, InvalidCertificate> {
+        Ok(Self::from(&Certificate::parse(certificate)?))
     }
 }
 

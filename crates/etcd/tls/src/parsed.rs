@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::UnixTime;
 
-use crate::x509::{Certificate, CertificateRole, TrustStore};
+use crate::x509::{Certificate, CertificateRole, InvalidCertificate, TrustStore};
 use crate::{Error, Names, Protocol, read};
 
 /// A well-formed certificate. It has not been verified.
@@ -19,8 +19,8 @@ impl ParsedCertificate {
     /// # Errors
     ///
     /// Returns an error if the certificate is malformed.
-    pub fn from_der(der: &[u8]) -> Result<Self, String> {
-        Certificate::parse(der).map(Self).map_err(|error| error.to_string())
+    pub fn from_der(der: &[u8]) -> Result<Self, InvalidCertificate> {
+        Ok(Self(Certificate::parse(der)?))
     }
 
     /// Parses the certificates in a PEM file. The result is never empty.
@@ -77,13 +77,11 @@ impl ParsedCertificate {
     /// # Errors
     ///
     /// Returns an error if a handshake would reject the certificate.
-    pub fn verify(&self, issuers: &[Self], host: Option<&str>) -> Result<(), String> {
+    pub fn verify(&self, issuers: &[Self], host: Option<&str>) -> Result<(), InvalidCertificate> {
         let mut intermediates = Vec::from_iter(issuers.iter().map(|issuer| issuer.0.clone()));
         let trust_store = TrustStore::new(intermediates.pop().into_iter().collect());
         let role = host.map_or(CertificateRole::Client, CertificateRole::Server);
-        let verified =
-            trust_store.verify(&self.0, &intermediates, role, UnixTime::now(), algorithms());
-        verified.map_err(|error| error.to_string())
+        trust_store.verify(&self.0, &intermediates, role, UnixTime::now(), algorithms())
     }
 }
 

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::client::TlsStream;
 
-use crate::in_words;
+use crate::describe_error;
 
 /// A client-side TLS stream. Its read and write errors use the messages of Go's `crypto/tls`.
 ///
@@ -49,7 +49,7 @@ impl<S> From<Secured<S>> for TlsStream<S> {
 fn with_go_message<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     result.map_err(|error| {
         let tls_error = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
-        match tls_error.map(in_words) {
+        match tls_error.map(describe_error) {
             Some(message) => io::Error::new(error.kind(), message),
             None => error,
         }

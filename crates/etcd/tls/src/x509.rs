@@ -38,6 +38,7 @@ mod rsa;
 mod signature;
 
 pub(crate) use self::certificate::{Certificate, strip_leading_zeros};
+pub use self::chain::InvalidCertificate;
 pub(crate) use self::chain::{CertificateRole, InvalidCertificateKind, TrustStore};
 pub(crate) use self::error::CertificateSyntaxError;
 pub(crate) use self::reader::{DerReader, SEQUENCE};

@@ -62,7 +62,7 @@ impl AppliedPosition {
     /// Advances to the next entry, and returns its command if it has one.
     ///
     /// For a configuration change, records in `verdicts` whether it is accepted. It is accepted
-    /// only if it adds exactly one new voter, as the bootstrap entries from [`founding_entries`]
+    /// only if it adds exactly one new voter, as the bootstrap entries from [`bootstrap_entries`]
     /// do.
     ///
     /// # Panics
@@ -114,7 +114,7 @@ impl AppliedPosition {
 /// Returns the log entries that bootstrap a cluster with these voters. The order of the voters does
 /// not matter.
 #[must_use]
-pub fn founding_entries(voters: &[NodeId]) -> Vec<Entry> {
+pub fn bootstrap_entries(voters: &[NodeId]) -> Vec<Entry> {
     let mut voters = voters.to_vec();
     voters.sort_unstable();
     let entries = (1..).zip(voters).map(|(index, voter)| {
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_position_round_trips_and_a_truncated_one_is_rejected() {
         let (mut position, mut verdicts) = (AppliedPosition::default(), Verdicts::new());
-        for entry in founding_entries(&[NodeId(7), NodeId(3), NodeId(7)]) {
+        for entry in bootstrap_entries(&[NodeId(7), NodeId(3), NodeId(7)]) {
             assert_eq!(position.advance(&entry, &mut verdicts), None);
         }
         assert_eq!(position.marker().conf_state.voters, [NodeId(3), NodeId(7)]);

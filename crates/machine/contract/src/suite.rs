@@ -14,7 +14,7 @@ use node::{Marker, Verdict};
 use units::{Entry, EntryKind, Index, NodeId, Term, Time};
 
 use crate::contract::{BasicContext, StateMachine, Verdicts};
-use crate::kit::{Command, founding_entries};
+use crate::kit::{Command, bootstrap_entries};
 
 /// The test fixture for a state machine: the storage and the context of one member.
 pub trait Subject {
@@ -72,7 +72,7 @@ pub fn run<S: Subject>() {
 /// Builds a log for a machine with a [`BasicContext`]: three voters, a leader's empty entry, and
 /// the commands. Each request ID is the index of its entry.
 pub fn basic_log(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Entry> {
-    let mut log = founding_entries(&[NodeId(1), NodeId(2), NodeId(3)]);
+    let mut log = bootstrap_entries(&[NodeId(1), NodeId(2), NodeId(3)]);
     for command in core::iter::once(None).chain(commands.into_iter().map(Some)) {
         let index = Index(log.len() as u64).next();
         let data = command.map_or_else(Bytes::new, |data| Command::encode(index.0, &data));

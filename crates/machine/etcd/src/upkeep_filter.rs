@@ -31,7 +31,7 @@ impl UpkeepTriggers {
         let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
         let versions = (state.cluster_version, state.downgrade, state.level);
         let (auth_state, is_out_of_service) = (auth_state(state), state.out_of_service().is_some());
-        let (mixed_version, registry_version) = (state.open_version(), state.registry().version);
+        let (mixed_version, registry_version) = (state.mixed_version(), state.registry().version);
         Self {
             members,
             alarms,
@@ -50,7 +50,7 @@ impl UpkeepTriggers {
         !Arc::ptr_eq(&self.members, &state.members)
             || !Arc::ptr_eq(&self.alarms, &state.alarms)
             || self.versions != (state.cluster_version, state.downgrade, state.level)
-            || self.mixed_version != state.open_version()
+            || self.mixed_version != state.mixed_version()
             || self.registry_version != state.registry().version
             || self.has_timeline_id != state.timeline().id.is_some()
             || self.auth_state != auth_state(state)
@@ -61,5 +61,5 @@ impl UpkeepTriggers {
 /// Returns the auth revision and whether authentication is enabled, or `None` unless the cluster is
 /// a mixed cluster.
 fn auth_state(state: &Published) -> Option<(u64, bool)> {
-    state.open_version().map(|_| (state.auth.revision(), state.auth.is_enabled()))
+    state.mixed_version().map(|_| (state.auth.revision(), state.auth.is_enabled()))
 }

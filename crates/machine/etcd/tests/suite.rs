@@ -225,13 +225,13 @@ fn a_snapshot_keeps_its_published_state_alive() {
     let mut member = InMemoryMember::create();
     let machine = member.open();
     let version = Version { major: 3, minor: 6, patch: 0 };
-    state::open::seed(&*member.engine(), version).unwrap();
+    state::mixed::seed(&*member.engine(), version).unwrap();
     member.crash(machine, 0);
     let machine = member.open();
     let records = machine.snapshot_for(member.context(), NodeId(2));
     drop((machine, member.published.take()));
     let (to, state) = member.snapshots.take().remove(0);
-    assert_eq!((to, state.upgrade().unwrap().open_version()), (NodeId(2), Some(version)));
+    assert_eq!((to, state.upgrade().unwrap().mixed_version()), (NodeId(2), Some(version)));
     drop(records);
     assert!(state.upgrade().is_none());
 }

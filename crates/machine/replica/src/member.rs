@@ -11,7 +11,7 @@ use hosting::{
     BlockingQueue, CLIENT_WORK_MAX, Clock, RequestIdGenerator, STATE_WORK_MAX, Spool, Waiters,
     catch_panic, entropy, read_entries,
 };
-use machine::kit::{Command, founding_entries};
+use machine::kit::{Command, bootstrap_entries};
 use node::{Event, Intake, Marker, Node, ProposalPriority, ReadTicket, Ticket, decode_change};
 use parking_lot::Mutex;
 use pipeline::{
@@ -251,7 +251,7 @@ fn prepare_storage(
     // Bootstrapping sets the term to 1. Term 0 thus means that the log is new, or that a crash
     // interrupted the bootstrap.
     if log.hard_state.term == Term(0) && applied.position.index.0 == 0 {
-        pipeline::bootstrap(log, &founding_entries(&voters))?;
+        pipeline::bootstrap(log, &bootstrap_entries(&voters))?;
     }
     let start = pipeline::reconcile(log, applied, installing)?.map_err(|_| {
         let (first, last) = (log.marker.position.index.next(), log.last.index);

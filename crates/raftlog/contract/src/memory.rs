@@ -11,7 +11,6 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
-use core::panic::AssertUnwindSafe;
 
 use parking_lot::{Mutex, MutexGuard};
 use units::{Entry, HardState, Index, Position, Term};
@@ -20,7 +19,7 @@ use crate::{Fault, Identity, LogReader, Marker, Opened, RaftLog, ReadError, Term
 
 /// A simulated disk that holds at most one log. Clones refer to the same disk.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(Arc<AssertUnwindSafe<Mutex<MemoryDiskState>>>);
+pub struct Disk(Arc<Mutex<MemoryDiskState>>);
 
 /// The state that a [`Disk`] shares with its log and readers.
 ///

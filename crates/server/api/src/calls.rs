@@ -35,7 +35,7 @@ use proto::{
     migratepb, repairpb, spliced, upgradepb, v3electionpb, v3lockpb,
 };
 use services::{
-    Caller, Messages, Services, SplicedRange, WatchPiece, async_trait, joined, recoded,
+    Caller, Messages, Services, SplicedRange, WatchChunk, async_trait, joined, recoded,
 };
 use tonic::Status;
 
@@ -321,7 +321,7 @@ calls! {
 
     Watch {
         WatchWatch voter Keys watch.watch:
-            watch_spliced(Messages<pb::WatchRequest>) -> Messages<WatchPiece>;
+            watch_spliced(Messages<pb::WatchRequest>) -> Messages<WatchChunk>;
     } plain {
         watch(Messages<pb::WatchRequest>) -> Messages<pb::WatchResponse>
             = decode_watch_stream(watch_spliced);
@@ -564,7 +564,7 @@ async fn decode_range_stream(
 }
 
 async fn decode_watch_stream(
-    chunks: Messages<WatchPiece>,
+    chunks: Messages<WatchChunk>,
 ) -> Result<Messages<pb::WatchResponse>, Status> {
     Ok(joined(chunks))
 }

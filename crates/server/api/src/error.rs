@@ -9,12 +9,12 @@
 //! - The *command level* is the set of replicated features that the cluster has enabled.
 //! - The *journal* is an external log, such as PostgreSQL, that a cluster can use instead of Raft.
 
-use host::{Handle, TimeoutCause};
+use host::{MemberHandle, TimeoutCause};
 use lifecycle::UnavailableReason;
 use proto::{ApplyRule, Reason};
 use state::admission::WriteRejection;
 use state::check::InvalidRequest;
-use state::open::Forbidden;
+use state::mixed::Forbidden;
 use state::{Refusal, auth};
 use tonic::{Code, Status};
 use units::NodeId;
@@ -334,7 +334,7 @@ pub(crate) fn from_read_error(error: host::Error) -> Status {
 
 /// Returns the status for a write that failed because of a journal fault, or `None` if it failed
 /// for another reason. A write that was proposed before the fault may still be applied.
-pub(crate) fn from_journal_fault(handle: &Handle, error: host::Error) -> Option<Status> {
+pub(crate) fn from_journal_fault(handle: &MemberHandle, error: host::Error) -> Option<Status> {
     let fault = handle.journal_refusal()?;
     match error {
         // Avoid `Unavailable`: clients would retry until their deadline, and never show the
@@ -370,16 +370,16 @@ pub(crate) fn from_unavailable_reason(reason: UnavailableReason) -> Status {
 
 /// Like [`from_proposal_error`], but with a more specific message if the cause is a journal fault,
 /// or a command level that is too low.
-pub(crate) fn from_write_error(handle: &Handle, error: host::Error) -> Status {
+pub(crate) fn from_write_error(handle: &MemberHandle, error: host::Error) -> Status {
     if error == host::Error::NotCapable && ApiPolicy::for_member(handle).has_command_levels {
-        let is_bootstrapping = handle.peek(state::Published::is_undecided);
+        let is_bootstrapping = handle.keyspace().peek(state::Published::is_undecided);
         return if is_bootstrapping { needs_bootstrap_members() } else { needs_upgrade() };
     }
     from_journal_fault(handle, error).unwrap_or_else(|| from_proposal_error(error))
 }
 
 /// Like [`from_read_error`], but with a more specific message if the cause is a journal fault.
-pub(crate) fn from_linearize_error(handle: &Handle, error: host::Error) -> Status {
+pub(crate) fn from_linearize_error(handle: &MemberHandle, error: host::Error) -> Status {
     let is_timeout = matches!(error, host::Error::TimedOut(_));
     let cause = if is_timeout { host::Error::NoLeader } else { error };
     from_journal_fault(handle, cause).unwrap_or_else(|| from_read_error(error))

@@ -1,14 +1,14 @@
 //! Implements etcd's client API and the HTTP endpoints on top of a running member.
 //!
 //! ```text
-//!   front ends, embedded clients ──► RPC table: gate, permission ──► handlers ──► host::Handle
+//!   front ends, embedded clients ──► RPC table: gate, permission ──► handlers ──► host::MemberHandle
 //!   client port ──► HTTP: /version, /health, /livez, /readyz, /metrics ───────────►  │
 //!   peer port  ───► HTTP: /members, /version ─────────────────────────────────────►  │
 //!   responses, and errors with etcd's codes and messages ◄───────────────────────────┘
 //! ```
 //!
 //! A *front end* serves one client protocol, such as gRPC or JSON. An *embedded client* calls the
-//! member from inside the same process. The `host` crate runs the member, and `host::Handle` is the
+//! member from inside the same process. The `host` crate runs the member, and `host::MemberHandle` is the
 //! interface to it.
 //!
 //! The responses match etcd's, so that etcd clients notice no difference. This is the only crate

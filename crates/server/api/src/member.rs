@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::HeaderMap;
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::ServingHealth;
 use metrics::Page;
 use parking_lot::Mutex;
@@ -69,7 +69,7 @@ impl Api {
     /// `stopping` becomes true. Must be called within a Tokio runtime.
     #[must_use]
     pub fn new(
-        handle: Handle,
+        handle: MemberHandle,
         options: Options,
         logins: Logins,
         stopping: watch::Receiver<bool>,
@@ -133,7 +133,8 @@ impl Api {
             let own_id = handle.identity().node.0;
             // An operator drains a member to move its clients away before stopping it. The drained
             // members are listed in the registry, the replicated cluster-management state.
-            let is_drained = || handle.peek(|state| state.registry().drained.contains(&own_id));
+            let is_drained =
+                || handle.cluster().peek(|state| state.registry().drained.contains(&own_id));
             let report = |health| match health {
                 ServingHealth::Healthy | ServingHealth::LowOnSpace if is_drained() => {
                     diversion.set_health(ServingHealth::Drained)
@@ -304,6 +305,6 @@ impl Hooks for ApiContext {
     }
 
     fn identifies_by_certificate(&self) -> bool {
-        self.logins.uses_client_certs && self.handle.published().auth.is_enabled()
+        self.logins.uses_client_certs && self.handle.keyspace().published().auth.is_enabled()
     }
 }

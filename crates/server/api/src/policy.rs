@@ -4,7 +4,7 @@
 //! - A cluster is either *mixed* (etcd members can join, during a migration) or etcdd-only.
 //! - A cluster uses either Raft or a *journal*, an external log such as PostgreSQL.
 
-use host::Handle;
+use host::MemberHandle;
 use state::{Published, Version};
 
 /// The API behavior for the current kind of cluster. Create a new value for each call, because an
@@ -32,9 +32,9 @@ pub(crate) struct ApiPolicy {
 }
 
 impl ApiPolicy {
-    pub(crate) fn for_member(handle: &Handle) -> Self {
-        // `open_version` is the etcd version that may join. It is `Some` only in a mixed cluster.
-        let allowed_etcd_version = handle.peek(Published::open_version);
+    pub(crate) fn for_member(handle: &MemberHandle) -> Self {
+        // `mixed_version` is the etcd version that may join. It is `Some` only in a mixed cluster.
+        let allowed_etcd_version = handle.keyspace().peek(Published::mixed_version);
         let is_etcdd_only = allowed_etcd_version.is_none();
         Self {
             allowed_etcd_version,

@@ -1,7 +1,7 @@
 //! Defines [`ApiContext`], through which every request handler accesses the member.
 //!
 //! - To write, a handler proposes a [`Command`] through Raft. The state machine applies the
-//!   command, and returns its result as a [`Verdict`].
+//!   command, and returns its result as a [`Outcome`].
 //! - To read, a handler passes a closure that runs on [`Published`], an immutable view of the
 //!   applied state. The closure returns a nested `Result`. The outer error, [`Fault`], is a disk
 //!   error or corrupt data, and stops the member. The inner error, [`Refusal`], only rejects the
@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::Either;
-use host::{Handle, WriteError};
+use host::{MemberHandle, WriteError};
 use lifecycle::{Requirements, ServingStatus, UnavailableReason};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
 use services::Caller;
 use state::admission::{ProposedWrite, WriteRejection, admit};
-use state::{Command, Fault, Published, Refusal, Verdict};
+use state::{Command, Fault, Outcome, Published, Refusal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -80,7 +80,9 @@ impl Options {
 /// The state shared by all services and HTTP endpoints. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ApiContext {
-    pub(crate) handle: Handle,
+    pub(crate) handle: MemberHandle,
+    /// The keyspace whose keys, leases and users the calls access.
+    pub(crate) keyspace: host::Keyspace,
     pub(crate) options: Options,
     /// Whether this member serves all methods even while it is a learner: `--learner-serves`.
     pub(crate) serves_as_learner: bool,
@@ -111,7 +113,7 @@ impl ApiContext {
     /// Creates a context with all optional features disabled. Streams are closed when `stopping`
     /// becomes true.
     pub(crate) fn new(
-        handle: Handle,
+        handle: MemberHandle,
         options: Options,
         logins: Logins,
         stopping: watch::Receiver<bool>,
@@ -125,6 +127,7 @@ impl ApiContext {
             PlantedBug::plant(bugs.find(|bug| format!("{bug:?}") == name));
         }
         Self {
+            keyspace: handle.keyspace().clone(),
             terminator: StreamTerminator::new(handle.clone(), options.election_timeout, stopping),
             queues: Arc::new(AdmissionQueues::new(
                 handle.config().reads_max,
@@ -155,7 +158,7 @@ impl ApiContext {
         // A learner cannot serve calls that need a voter, unless it is configured to serve all
         // calls.
         let is_limited_learner = requirements.voter && !self.serves_as_learner && self.is_learner();
-        ServingStatus { is_limited_learner, ..self.handle.condition(requirements) }
+        ServingStatus { is_limited_learner, ..self.handle.serving_status(requirements) }
             .unavailable_reason(requirements)
     }
 
@@ -169,7 +172,7 @@ impl ApiContext {
     /// Returns whether this member is a learner.
     pub(crate) fn is_learner(&self) -> bool {
         let id = self.handle.identity().node;
-        self.handle.peek(|state| state.conf_state.learners.contains(&id))
+        self.handle.cluster().peek(|state| state.conf_state.learners.contains(&id))
     }
 
     /// Returns the API behavior for the current kind of cluster, such as one with etcd members.
@@ -179,12 +182,12 @@ impl ApiContext {
 
     /// Returns the current leader, or `None` if this member has none.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        self.handle.leading().leadership.leader
+        self.handle.cluster().leader_status().leadership.leader
     }
 
     /// Returns a response header with the latest revision that is readable on this member.
     pub(crate) fn header(&self) -> ResponseHeader {
-        let published = self.handle.published();
+        let published = self.keyspace.published();
         let revision = published.snapshot.revision().0;
         ResponseHeader { revision, ..self.header_at(&published) }
     }
@@ -203,7 +206,7 @@ impl ApiContext {
 
     /// Returns a response header without a revision, as used for membership changes.
     pub(crate) fn header_without_revision(&self) -> ResponseHeader {
-        self.handle.peek(|state| self.header_at(state))
+        self.keyspace.peek(|state| self.header_at(state))
     }
 
     /// Adds the cluster ID, the member ID and the term to a header that has only a revision.
@@ -218,11 +221,11 @@ impl ApiContext {
     pub(crate) fn propose(
         &self,
         command: Command,
-    ) -> impl Future<Output = Result<Verdict, Status>> + Send {
+    ) -> impl Future<Output = Result<Outcome, Status>> + Send {
         // This uses combinators, because an `async` block would store the proposal's future twice,
         // and so enlarge the future of every write.
-        self.handle.write(command).then(move |result| match result {
-            Ok(Verdict::OverQuota(quota)) => {
+        self.keyspace.write(command).then(move |result| match result {
+            Ok(Outcome::OverQuota(quota)) => {
                 Either::Left(ready(Err(self.tenants.reject_write(&quota))))
             }
             Ok(outcome) => Either::Left(ready(Ok(outcome))),
@@ -250,7 +253,7 @@ impl ApiContext {
     /// Checks whether the cluster would accept a write, without proposing it. A handler calls this
     /// first if such a rejection must take precedence over its own validation errors.
     pub(crate) fn check_admission(&self, write: ProposedWrite<'_>) -> Result<(), Status> {
-        self.handle.peek(|state| admit(state, write)).map_err(error::from_write_rejection)
+        self.keyspace.peek(|state| admit(state, write)).map_err(error::from_write_rejection)
     }
 
     /// Raises the NOSPACE alarm, which tells all members that this member has exceeded its quota. A
@@ -262,14 +265,14 @@ impl ApiContext {
             alarm: AlarmType::Nospace.into(),
         };
         let command = Command { alarm: Some(alarm), ..Command::default() };
-        if let Err(error) = self.handle.execute(command).await {
+        if let Err(error) = self.keyspace.execute(command).await {
             warn!("error" = %error, "failed to raise alarm");
         }
     }
 
     /// Waits until reads on this member see every write that completed before this call.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
-        self.handle
+        self.keyspace
             .linearize()
             .await
             .map_err(|cause| error::from_linearize_error(&self.handle, cause))
@@ -288,7 +291,7 @@ impl ApiContext {
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let result = self.handle.read(read).await;
+        let result = self.keyspace.read(read).await;
         result.map_err(error::from_read_error)?.map_err(error::from_refusal)
     }
 
@@ -298,20 +301,23 @@ impl ApiContext {
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault>,
     ) -> Result<T, Status> {
-        self.handle.glance(read).map_err(error::from_read_error)?.map_err(error::from_refusal)
+        self.keyspace
+            .read_inline(read)
+            .map_err(error::from_read_error)?
+            .map_err(error::from_refusal)
     }
 }
 
-/// Extracts the response from a command's [`Verdict`], which must be the variant `$kind`.
+/// Extracts the response from a command's [`Outcome`], which must be the variant `$kind`.
 ///
-/// The state machine returns `Verdict::Done` instead if it applied the command, but dropped the
+/// The state machine returns `Outcome::Done` instead if it applied the command, but dropped the
 /// response because it was too large. The macro then returns an error from the enclosing function.
 /// Any other variant is a bug, and panics.
 macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {
-            state::Verdict::$kind(response) => response,
-            state::Verdict::Done => return Err($crate::error::response_dropped()),
+            state::Outcome::$kind(response) => response,
+            state::Outcome::Done => return Err($crate::error::response_dropped()),
             other => panic!(concat!("asked for ", stringify!($kind), ", got {:?}"), other),
         }
     };

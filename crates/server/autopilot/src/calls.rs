@@ -19,11 +19,9 @@ use tracing::{info, warn};
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
-use crate::backup_identity::commit_identity;
+use crate::backup_secrets::BackupSecrets;
 use crate::peer_http::to_json;
-use crate::pilot::{
-    BackupSecrets, Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after,
-};
+use crate::pilot::{Pilot, VOTERS_MAX, check_registry_size, parse_lifetime, unix_time_after};
 use crate::{
     consequences, drain, events, machines, member_reports, revocation, rotation, settings, users,
 };
@@ -37,7 +35,7 @@ impl Autopilot for Pilot {
     ) -> Result<pb::StatusResponse, Status> {
         let (has_quorum, responses) =
             tokio::join!(self.has_quorum(), self.query_all(PeerRequest::ReconcilerSettings(())));
-        let leader = self.handle.leading().leadership.leader.filter(|_| has_quorum);
+        let leader = self.handle.cluster().leader_status().leadership.leader.filter(|_| has_quorum);
         let (registry, members) = self.registry_and_members();
         let members = members.current.iter().map(|(id, member)| {
             message!(pb::MemberStatus {
@@ -68,7 +66,7 @@ impl Autopilot for Pilot {
         _: &Caller,
         request: pb::ConfigureRequest,
     ) -> Result<pb::Done, Status> {
-        if !self.config.cluster.autopilot.is_on {
+        if !self.config.autopilot.is_on {
             return Err(Status::failed_precondition("this member runs without --autopilot"));
         }
         let configured = self.update_registry(|registry, members| {
@@ -227,7 +225,7 @@ impl Autopilot for Pilot {
     ) -> Result<pb::BackupFactsResponse, Status> {
         // `history` is a random ID of the cluster's history, and `names_history` requests that one
         // be assigned if it is missing. `peek` reads a field of the applied state.
-        let needs_history_id = self.handle.peek(|applied| {
+        let needs_history_id = self.handle.keyspace().peek(|applied| {
             applied.level >= Level::REGISTRY && applied.registry().history.is_empty()
         });
         if request.names_history && needs_history_id {
@@ -247,16 +245,19 @@ impl Autopilot for Pilot {
             if request.compares_clocks { member_reports::clock_ahead_s(self).await } else { 0 };
         if request.is_linearizable {
             // Fail at once without a leader, so that a retry can reach another member.
-            if self.handle.leading().leadership.leader.is_none() {
+            if self.handle.cluster().leader_status().leadership.leader.is_none() {
                 return Err(Status::unavailable("the member cannot reach a quorum"));
             }
-            let caught_up = self.handle.linearize().await;
+            let caught_up = self.handle.keyspace().linearize().await;
             caught_up.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         let previous = Some(request.previous_identity).filter(|identity| *identity != 0);
-        let identity =
-            if request.commits_identity { commit_identity(self, previous).await? } else { None };
-        let state = self.handle.published();
+        let identity = if request.commits_identity {
+            self.keyspace.commit_backup_identity(previous).await?
+        } else {
+            None
+        };
+        let state = self.keyspace.data.published();
         let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let timeline = state.saved_timeline().map(ToString::to_string);
         let registry = state.registry();
@@ -265,7 +266,7 @@ impl Autopilot for Pilot {
             run: format!("{}-{}", self.runtime.run_id, self.handle.data_replacements()),
             peer_urls: self.running_urls(),
             ledger: ledger.encode_to_vec().into(),
-            problems: self.runtime.backup_problems.lock().clone(),
+            problems: self.keyspace.backup_problems.lock().clone(),
             // Report version 0 if the registry only records drained members, because a backup does
             // not need that information.
             registry_version: registry

@@ -42,10 +42,10 @@ const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// `pilot` is `None` while the member is starting. Returns only if the machine's credential is
 /// revoked.
 pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
-    let Some(directory) = config.cluster.autopilot.machine_dir.clone().map(MachineDir) else {
+    let Some(directory) = config.autopilot.machine_dir.clone().map(MachineDir) else {
         return pending().await;
     };
-    let mut changes = pilot.map(|pilot| pilot.handle.watch_cluster());
+    let mut changes = pilot.map(|pilot| pilot.handle.cluster().watch_changes());
     let (mut next_poll, mut last_error) = (Instant::now() + CHECK_INTERVAL, None);
     // Flags cannot change while the member runs, so they are recorded only once.
     let mut has_recorded_flags = false;
@@ -116,7 +116,7 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
 /// Deletes the CA keys from a machine whose member was permanently removed. The keys are deleted
 /// only if a voter confirms that it has a copy.
 pub async fn release_ca_keys(config: &Config) {
-    let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
+    let directory = config.autopilot.machine_dir.clone().map(MachineDir);
     if let Some(directory) = directory.filter(MachineDir::can_sign)
         && let Err(error) = request_from_voters(&directory, config).await
         && directory.can_sign()
@@ -225,7 +225,9 @@ async fn request_from_voters(
         sans: required_profile(directory, config)?.sans,
         ..EnrolmentOptions::default()
     };
-    enrolment::request_certificates(directory, &config.data_dir, &peers, options).await.map(drop)
+    enrolment::request_certificates(directory, &config.storage.data_dir, &peers, options)
+        .await
+        .map(drop)
 }
 
 /// Writes the cluster information that the machine needs while its member is not running.
@@ -241,15 +243,16 @@ fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), Enr
     if directory.file(MachineDir::CONFIGURATION).exists()
         && !directory.file(MachineDir::ETCDCTL).exists()
     {
-        directory.write_etcdctl_env(&pilot.config.advertise_client_urls.to_strings().join(","))?;
+        directory.write_etcdctl_env(&pilot.config.clients.advertise_urls.to_strings().join(","))?;
     }
-    Ok(Lineage::of(pilot).write(&pilot.config.data_dir)?)
+    Ok(Lineage::of(pilot).write(&pilot.config.storage.data_dir)?)
 }
 
 /// Copies this machine's CA state to the registry if the registry's copy is outdated. That happens
 /// after a restore, or after an expired CA was replaced on this machine.
 async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
-    let (local_state, is_leader) = (pilot.ca_state()?, pilot.handle.leading().ready);
+    let (local_state, is_leader) =
+        (pilot.ca_state()?, pilot.handle.cluster().leader_status().ready);
     let is_outdated = |registry: &Registry| match recorded_ca_state(registry) {
         None => local_state.version > 0,
         Some(recorded_state) => {

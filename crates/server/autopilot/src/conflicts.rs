@@ -39,7 +39,7 @@ impl Pilot {
     /// Adds the timeline and the number of conflicts to the metrics in `page`.
     pub fn write_conflict_metrics(&self, page: &mut Page) {
         // `peek` reads a field of the applied state.
-        let timeline = self.handle.peek(|state| state.timeline().to_string());
+        let timeline = self.handle.cluster().peek(|state| state.timeline().to_string());
         page.add("etcdd_timeline_info", &[("timeline", &*timeline)], true);
         page.add(
             "etcdd_timeline_conflicts",
@@ -51,9 +51,9 @@ impl Pilot {
     /// Returns a report of this member's timeline, revision and peer URLs.
     #[must_use]
     pub fn timeline_report(&self) -> TimelineReport {
-        let state = self.handle.published();
+        let state = self.handle.keyspace().published();
         let registered = state.members.current.get(&self.handle.identity().node);
-        let mut peer_urls = self.config.advertise_peer_urls.to_strings();
+        let mut peer_urls = self.config.peers.advertise_urls.to_strings();
         peer_urls.extend(registered.iter().flat_map(|member| member.peer_urls.clone()));
         peer_urls.dedup();
         let removed = || state.members.removed.iter().map(|id| id.0).collect();
@@ -81,8 +81,8 @@ impl Pilot {
 
     /// Returns whether `member` responds to a peer RPC within an election timeout.
     pub async fn is_responsive(&self, member: NodeId) -> bool {
-        let response = self.handle.query_member(member, PeerRequest::Version(()));
-        matches!(timeout(self.config.election_timeout, response).await, Ok(Some(_)))
+        let response = self.handle.cluster().query_member(member, PeerRequest::Version(()));
+        matches!(timeout(self.config.raft.election_timeout, response).await, Ok(Some(_)))
     }
 
     pub(crate) async fn receive_announcement(&self, body: Body) -> Result<(), Status> {
@@ -105,7 +105,7 @@ impl Pilot {
                 has_leader: report.has_leader,
             })
         };
-        let own = (self.config.advertise_peer_urls.to_strings().join(","), self.timeline_report());
+        let own = (self.config.peers.advertise_urls.to_strings().join(","), self.timeline_report());
         (status(&own), self.runtime.timelines.conflicts.lock().iter().map(status).collect())
     }
 }

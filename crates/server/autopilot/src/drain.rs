@@ -36,7 +36,7 @@ pub fn undo_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
 pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
     // A cluster that keeps its log in an external journal, such as PostgreSQL, has no quorum to
     // lose.
-    if pilot.config.cluster.journal.is_some() {
+    if pilot.config.storage.journal.is_some() {
         return Err(Status::unimplemented(
             "not supported with a journal: any member can be stopped",
         ));
@@ -47,19 +47,19 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
             Err(reason) if round == PROBE_ROUNDS => {
                 return Err(Status::failed_precondition(reason.to_string()));
             }
-            Err(_) => sleep(pilot.config.election_timeout / 2).await,
+            Err(_) => sleep(pilot.config.raft.election_timeout / 2).await,
         }
     }
     info!("member-id" = %id, "draining a member");
-    pilot.handle.record_incident(&Incident::Drained(id), "an operator requested it");
-    let mut leader_status = pilot.handle.watch_leading();
+    pilot.handle.cluster().record_incident(&Incident::Drained(id), "an operator requested it");
+    let mut leader_status = pilot.handle.cluster().watch_leader_status();
     let leadership_moved = leader_status
         .wait_for(|status| status.leadership.leader.is_some_and(|leader| leader != id));
     if timeout(pilot.config.request_timeout(), leadership_moved).await.is_err() {
         return Err(Status::aborted(format!("member {id} is drained, but still leads; try again")));
     }
     // The member notices the drain at its next health probe, and then closes its clients' streams.
-    sleep(pilot.config.election_timeout).await;
+    sleep(pilot.config.raft.election_timeout).await;
     Ok(())
 }
 

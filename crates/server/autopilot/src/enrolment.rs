@@ -481,6 +481,6 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
 }
 
 fn profile(pilot: &Pilot, sans: BTreeSet<String>) -> CertificateProfile {
-    let life = pilot.config.cluster.autopilot.certificate_life;
+    let life = pilot.config.autopilot.certificate_life;
     CertificateProfile { life, sans, has_unique_serials: pilot.supports_shared_settings() }
 }

@@ -42,7 +42,7 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
         }
     }
     let mut events: Vec<_> = merged.into_iter().rev().map(|(_, event)| event).collect();
-    let mut names = BTreeMap::from_iter(pilot.handle.removed_member_names());
+    let mut names = BTreeMap::from_iter(pilot.handle.cluster().removed_member_names());
     names.extend(
         pilot.registry_and_members().1.current.iter().map(|(id, entry)| (*id, entry.name.clone())),
     );

@@ -20,7 +20,7 @@ impl Pilot {
     /// each kind of certificate in use.
     pub fn write_expiry_metrics(&self, page: &mut Page) {
         let (tls_configs, now) =
-            ([&self.config.client_tls, &self.config.peer_tls], unix_time_after(Duration::ZERO));
+            ([&self.config.clients.tls, &self.config.peers.tls], unix_time_after(Duration::ZERO));
         // Skip an unreadable file. The TLS listeners already log that error.
         let read = |file: &Path| ParsedCertificate::from_file(file).unwrap_or_default();
         let member_certificates = tls_configs

@@ -53,7 +53,7 @@
 //! Start with [`Pilot`], the autopilot's handle to a running member. The tests are in
 //! `integration/tests/blackbox/autopilot`, because they need running members.
 
-mod backup_identity;
+mod backup_secrets;
 #[cfg(feature = "backups")]
 pub mod backups;
 mod calls;
@@ -65,6 +65,7 @@ pub mod enrolment;
 mod events;
 mod expiry;
 mod first_token;
+mod keyspace_pilot;
 mod leaks;
 pub mod lineage;
 pub mod listener_rules;
@@ -80,5 +81,6 @@ mod rotation;
 pub mod settings;
 mod users;
 
+pub use backup_secrets::BackupSecrets;
 pub use drain::undo_own_drain;
-pub use pilot::{BackupSecrets, Pilot, TlsListeners, VOTERS_MAX, profile};
+pub use pilot::{Pilot, TlsListeners, VOTERS_MAX, profile};

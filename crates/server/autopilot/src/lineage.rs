@@ -68,8 +68,8 @@ pub async fn find_restored(
     config: &Config,
     record: &TimelineRecord,
 ) -> Option<(String, TimelineId)> {
-    let directory = MachineDir(config.cluster.autopilot.machine_dir.clone()?);
-    let own = Lineage::read(&config.data_dir)?;
+    let directory = MachineDir(config.autopilot.machine_dir.clone()?);
+    let own = Lineage::read(&config.storage.data_dir)?;
     let is_restored_from_own = |(_, other): &(String, Lineage)| {
         !other.restored_from.is_empty()
             && [&own.history, &own.cluster].contains(&&other.restored_from)

@@ -20,7 +20,7 @@ const OWN_KEYS_MAX: usize = 256;
 /// Applies the revocations immediately, and returns a future that applies them again after each
 /// change to the cluster.
 pub fn watch_revocations(pilot: Pilot) -> impl Future<Output = ()> {
-    let mut changes = pilot.handle.watch_cluster();
+    let mut changes = pilot.handle.cluster().watch_changes();
     apply_revocations(&pilot);
     async move {
         while changes.changed().await.is_ok() {
@@ -73,9 +73,9 @@ pub fn apply_revocations(pilot: &Pilot) {
     pilot.listeners.metrics.set_rules(rules.clone());
     // Admit clients without a certificate only while authentication is enabled. Otherwise the
     // certificate is the only protection. `peek` reads a field of the applied state.
-    let has_auth = pilot.handle.peek(|ca_state| ca_state.auth.is_enabled());
+    let has_auth = pilot.handle.keyspace().peek(|ca_state| ca_state.auth.is_enabled());
     rules.admits_anonymous =
-        pilot.config.cluster.client_cert_optional.then_some(has_auth && !is_locked_out);
+        pilot.config.clients.cert_optional.then_some(has_auth && !is_locked_out);
     pilot.listeners.clients.set_rules(rules);
 }
 

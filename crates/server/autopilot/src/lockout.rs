@@ -22,7 +22,7 @@ pub(crate) async fn update(pilot: &Pilot, directory: &MachineDir) {
         // `certificates::maintain` logs these errors.
         let own_ca = directory.ca_state().and_then(|state| state.fingerprint());
         let (Ok(own_ca), Ok(mut peers)) = (own_ca, directory.peers()) else { return };
-        peers.retain(|url| pilot.config.advertise_peer_urls.iter().all(|own| own != url));
+        peers.retain(|url| pilot.config.peers.advertise_urls.iter().all(|own| own != url));
         let Ok((_, info)) = find_cluster(&peers, slice::from_ref(&own_ca)).await else { return };
         is_locked_out = info.retired_fingerprints.contains(&own_ca);
     }

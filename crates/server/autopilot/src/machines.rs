@@ -164,7 +164,12 @@ pub(crate) async fn remove_replaced(
 pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Status> {
     let id = NodeId(machine.member);
     if pilot.registry_and_members().1.current.contains_key(&id) {
-        pilot.handle.change(MemberChange::Remove { id }).await.map_err(api::from_host_error)?;
+        pilot
+            .handle
+            .cluster()
+            .change_members(MemberChange::Remove { id })
+            .await
+            .map_err(api::from_host_error)?;
     }
     update(pilot, &machine.hash, |machine| machine.is_revoked = true).await
 }
@@ -206,7 +211,8 @@ pub(crate) async fn set_address(
     if members.current.get(&id).is_some_and(|member| member.peer_urls != peer_urls) {
         pilot
             .handle
-            .change(MemberChange::Update { id, peer_urls })
+            .cluster()
+            .change_members(MemberChange::Update { id, peer_urls })
             .await
             .map_err(api::from_host_error)?;
     }

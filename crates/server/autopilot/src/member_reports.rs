@@ -104,7 +104,7 @@ struct ReportRequest {
 /// shared settings.
 pub(crate) async fn collect(pilot: &Pilot, proposed: Option<&Variables>) -> MemberReports {
     // Allow more time for a proposal, because checking a new backup bucket can be slow.
-    let time_limit = 3 * pilot.config.election_timeout
+    let time_limit = 3 * pilot.config.raft.election_timeout
         + proposed.map(|_| pilot.config.request_timeout()).unwrap_or_default();
     collect_within(pilot, proposed, time_limit).await
 }
@@ -129,7 +129,7 @@ async fn collect_within(
     time_limit: Duration,
 ) -> MemberReports {
     let config = &pilot.config;
-    let connector = &Connector::new(&config.peer_tls, &[b"http/1.1"])
+    let connector = &Connector::new(&config.peers.tls, &[b"http/1.1"])
         .with_connect_timeout(config.connect_timeout())
         .with_peer_proxy()
         .with_revocations(Some(&pilot.listeners.outbound));
@@ -179,7 +179,7 @@ pub(crate) fn label(member: &Member) -> String {
 
 pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<MemberReport, Status> {
     let mut report = report(pilot, read_request(body).await?).await?;
-    if pilot.config.peer_tls.trusted.is_none() {
+    if pilot.config.peers.tls.trusted.is_none() {
         // Without a peer CA, the caller is not authenticated, so omit the backup settings.
         report.settings.retain(|name, _| !name.starts_with("backup-"));
     }
@@ -243,7 +243,7 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
     report.clients.truncate(CLIENTS_MAX);
     let peers = [&listeners.peers, &listeners.outbound].map(|it| it.connected()).concat();
     Ok(MemberReport {
-        flags: pilot.config.cluster.autopilot.inherited_flags.clone(),
+        flags: pilot.config.autopilot.inherited_flags.clone(),
         ca_version: state.version,
         has_all_keys: pilot.complete_keyring().is_ok(),
         uses_newest_cas: directory.is_certified_by(state.newest()),
@@ -282,9 +282,11 @@ async fn check_settings(
     let next = pilot.config_with(proposed.clone())?;
     let (before, after) = (current.live_settings(), next.live_settings());
     // `peek` reads a field of the applied state.
-    let size = pilot.handle.peek(|state| state.size());
-    if let Some(quota) =
-        next.quota_bytes.filter(|value| *value <= size && Some(*value) != current.quota_bytes)
+    let size = pilot.handle.keyspace().peek(|state| state.size());
+    if let Some(quota) = next
+        .keyspace
+        .quota_bytes
+        .filter(|value| *value <= size && Some(*value) != current.keyspace.quota_bytes)
     {
         return Err(UnusableSettings::QuotaTooSmall { quota, size });
     }
@@ -303,7 +305,7 @@ async fn check_settings(
     }
     let has_changed =
         [RECIPIENTS_FLAG, "backup-target"].iter().any(|value| before[*value] != after[*value]);
-    match next.cluster.autopilot.backups.filter(|_| has_changed) {
+    match next.autopilot.backups.filter(|_| has_changed) {
         None => Ok(()),
         #[cfg(feature = "backups")]
         Some(backups) => crate::backups::check_new_target(pilot, backups).await.map_err(Into::into),

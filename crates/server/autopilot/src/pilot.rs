@@ -5,9 +5,6 @@
 //! that has run `etcdd init` or `etcdd join`. The autopilot's replicated state is the [`Registry`],
 //! which this module reads and updates. It includes the *shared settings*, which override each
 //! member's flags.
-//!
-//! `Handle::peek` reads a field of the member's applied state. A [`Level`] is the set of replicated
-//! features that the cluster has enabled.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,17 +14,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use config::Config;
 use datadir::RecoveryFiles;
 use futures_util::future::join_all;
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::fencing::{ForkHistory, TimelineReport};
 use lifecycle::force::{ForceRecord, LastStart};
 use parking_lot::Mutex;
-use pki::{
-    CaState, CertificateProfile, Keyring, MachineCredential, MachineDir, SigningCas, Variables,
-};
+use pki::{CaState, CertificateProfile, Keyring, MachineCredential, MachineDir, Variables};
 use prost::Message;
-use proto::autopilotpb::{BackupProblem, Certificate, Machine, Registry};
+use proto::autopilotpb::Registry;
 use recovery::retention::{VersionTimer, tick_credential};
-use serde::{Deserialize, Serialize};
 use state::{Level, Members};
 use tls::Revocations;
 use tokio::sync::Notify;
@@ -37,6 +31,8 @@ use tracing::info;
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
+use crate::keyspace_pilot::KeyspacePilot;
+
 /// The highest allowed target for the number of voters. More voters would slow all writes, without
 /// a meaningful gain in fault tolerance.
 pub const VOTERS_MAX: u32 = 9;
@@ -45,13 +41,15 @@ pub const VOTERS_MAX: u32 = 9;
 /// and new members.
 const REGISTRY_SOFT_BYTES_MAX: usize = Registry::BYTES_MAX * 3 / 4;
 
-/// The autopilot's handle to a running member. Cheap to clone.
+/// The autopilot's handle to a running member: its machine, its CAs and its cluster's registry. Cheap
+/// to clone.
 #[derive(Clone)]
 pub struct Pilot {
-    pub(crate) handle: Handle,
+    pub(crate) handle: MemberHandle,
     pub(crate) config: Arc<Config>,
     pub(crate) runtime: Arc<RuntimeState>,
     pub(crate) listeners: TlsListeners,
+    pub(crate) keyspace: KeyspacePilot,
 }
 
 /// The revocation rules and open connections of each of a member's TLS listeners.
@@ -77,8 +75,6 @@ pub(crate) struct RuntimeState {
     pub(crate) peer_keys: Mutex<BTreeSet<String>>,
     /// The hash of the machine's credential.
     pub(crate) machine_hash: Option<String>,
-    /// The backup problems that need an operator.
-    pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
     /// Serializes updates of the listeners' revocation rules.
     pub(crate) applying_revocations: Mutex<()>,
     /// Whether a CA rotation has locked this member out, so that it rejects all certificates.
@@ -96,74 +92,12 @@ pub(crate) struct TimelineState {
     pub(crate) announced: Notify,
 }
 
-/// The CA keys, revocations and settings that an encrypted backup contains in addition to the
-/// database.
-#[derive(Deserialize, Serialize)]
-pub struct BackupSecrets {
-    /// The CAs that sign machine certificates. This is the only field in a backup of release 0.1.3.
-    pub(crate) authorities: SigningCas,
-    pub(crate) keyring: Option<Keyring>,
-    /// The flags that machines inherit, and the shared settings.
-    pub configuration: Option<(Variables, Variables)>,
-    /// The credential hashes of the revoked machines.
-    #[serde(default)]
-    pub revoked_machines: BTreeSet<String>,
-    /// The user and the expiry time of each revoked certificate, by serial number.
-    #[serde(default)]
-    pub(crate) revoked_certificates: BTreeMap<String, (String, i64)>,
-    #[serde(default)]
-    pub(crate) revoked_users: BTreeMap<String, i64>,
-    /// The peer URLs of the machines.
-    pub peers: Vec<String>,
-}
-
-impl BackupSecrets {
-    /// Adds the revocations in these secrets to the registry of an older backup, which may have no
-    /// record of them.
-    pub fn apply_revocations(&self, registry: &mut Registry) {
-        // These secrets may come from a cluster that revoked a user without knowing the
-        // certificates in this registry. So revoke each certificate that was issued before such a
-        // newer revocation.
-        for certificate in registry.certificates.iter_mut().filter(|entry| !entry.is_anonymous) {
-            let (revoked_in_secrets, revoked_in_registry) = (
-                self.revoked_users.get(&certificate.user),
-                registry.revoked_users.get(&certificate.user),
-            );
-            let issued_at = certificate.expires - certificate.life_seconds;
-            certificate.is_revoked |=
-                revoked_in_secrets > revoked_in_registry && revoked_in_secrets >= Some(&issued_at);
-        }
-        registry.revoked_users.extend(self.revoked_users.clone());
-        registry.machines.retain(|entry| !self.revoked_machines.contains(&entry.hash));
-        for hash in self.revoked_machines.clone() {
-            registry.machines.push(proto::message!(Machine { hash: hash, is_revoked: true }));
-        }
-        for (serial, (user, expires)) in self.revoked_certificates.clone() {
-            match registry.certificates.iter_mut().find(|entry| entry.serial == serial) {
-                Some(listed) => listed.is_revoked = true,
-                None => registry.certificates.push(proto::message!(Certificate {
-                    serial: serial,
-                    user: user,
-                    expires: expires,
-                    is_revoked: true
-                })),
-            }
-        }
-    }
-
-    /// Returns the CAs with their keys.
-    #[must_use]
-    pub fn keyring(&self) -> Keyring {
-        self.keyring.clone().unwrap_or_else(|| self.authorities.clone().into())
-    }
-}
-
 impl Pilot {
     /// Creates the pilot for the member behind `handle`.
     #[must_use]
-    pub fn new(handle: &Handle, config: &Config) -> Self {
-        let (timelines, peer_keys, registry_timer, listeners, backup_problems) = Default::default();
-        let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
+    pub fn new(handle: &MemberHandle, config: &Config) -> Self {
+        let (timelines, peer_keys, registry_timer, listeners) = Default::default();
+        let directory = config.autopilot.machine_dir.clone().map(MachineDir);
         let machine_hash = directory
             .and_then(|machine_dir| Some(pki::hash(machine_dir.credential().ok()?.secret)));
         let (id, started) = (pki::new_secret(), Instant::now());
@@ -173,12 +107,18 @@ impl Pilot {
             timelines,
             peer_keys,
             machine_hash,
-            backup_problems,
             applying_revocations: Mutex::default(),
             is_locked_out: AtomicBool::new(false),
             registry_timer,
         });
-        Self { handle: handle.clone(), config: Arc::new(config.clone()), runtime, listeners }
+        let keyspace = KeyspacePilot::new(handle);
+        Self {
+            handle: handle.clone(),
+            config: Arc::new(config.clone()),
+            runtime,
+            listeners,
+            keyspace,
+        }
     }
 
     /// Sets the listeners to which the pilot applies revocations.
@@ -188,14 +128,14 @@ impl Pilot {
     }
 
     /// Records that `etcdd join` has finished the [extra
-    /// steps](config::ClusterConfig::force_has_more_steps) that follow a start with
+    /// steps](config::RecoveryConfig::force_has_more_steps) that follow a start with
     /// `--force-new-cluster`.
     ///
     /// # Errors
     ///
     /// Returns an error if the record cannot be read or written.
     pub fn finish_force(&self) -> Result<(), datadir::Error> {
-        let files = RecoveryFiles::at(&self.config.data_dir);
+        let files = RecoveryFiles::at(&self.config.storage.data_dir);
         let finish = |stored| {
             files.set_force_record(&ForceRecord { last_start: LastStart::WithoutFlag, ..stored })
         };
@@ -205,7 +145,8 @@ impl Pilot {
     /// Returns the snapshot file in which a forced start has saved the key history, if it exists.
     #[must_use]
     pub fn saved_history(&self) -> Option<std::path::PathBuf> {
-        Some(datadir::etcd::history_file(&self.config.data_dir)).filter(|file| file.exists())
+        Some(datadir::etcd::history_file(&self.config.storage.data_dir))
+            .filter(|file| file.exists())
     }
 
     /// Returns the time since this member first saw this version of the registry.
@@ -214,7 +155,9 @@ impl Pilot {
     }
 
     pub(crate) fn registry_and_members(&self) -> (Arc<Registry>, Arc<Members>) {
-        self.handle.peek(|state| (Arc::clone(state.registry()), Arc::clone(&state.members)))
+        self.handle
+            .cluster()
+            .peek(|state| (Arc::clone(state.registry()), Arc::clone(&state.members)))
     }
 
     /// Returns the peer URLs of the members, and of the machines that may rejoin.
@@ -229,7 +172,7 @@ impl Pilot {
     pub(crate) fn running_urls(&self) -> Vec<String> {
         let (members, own_id) = (self.registry_and_members().1, self.handle.identity().node.0);
         let others = members.current.values().filter(|member| member.id != own_id);
-        let mut urls = self.config.advertise_peer_urls.to_strings();
+        let mut urls = self.config.peers.advertise_urls.to_strings();
         urls.extend(others.flat_map(|member| member.peer_urls.clone()));
         urls.sort();
         urls
@@ -249,7 +192,7 @@ impl Pilot {
 
     pub(crate) fn is_voter(&self) -> bool {
         let own_id = self.handle.identity().node;
-        self.handle.peek(|state| state.conf_state.voters.contains(&own_id))
+        self.handle.cluster().peek(|state| state.conf_state.voters.contains(&own_id))
     }
 
     /// Returns whether this member is the leader, or is connected to the leader. Knowing the
@@ -257,28 +200,37 @@ impl Pilot {
     /// with the leader.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        self.handle.leading().leadership.leader.is_some_and(|id| self.is_connected(id.0))
+        self.handle
+            .cluster()
+            .leader_status()
+            .leadership
+            .leader
+            .is_some_and(|id| self.is_connected(id.0))
     }
 
     /// Returns whether `member` is this member, or a connected peer.
     pub(crate) fn is_connected(&self, member: u64) -> bool {
-        member == self.handle.identity().node.0 || self.handle.connected(NodeId(member)).is_some()
+        member == self.handle.identity().node.0
+            || self.handle.cluster().connected_for(NodeId(member)).is_some()
     }
 
     /// Returns whether a quorum confirms, within an election timeout, that this member's state is
     /// current.
     pub async fn has_quorum(&self) -> bool {
-        let time_limit = self.config.election_timeout;
-        self.handle.leading().leadership.leader.is_some()
-            && matches!(timeout(time_limit, self.handle.linearize()).await, Ok(Ok(())))
+        let time_limit = self.config.raft.election_timeout;
+        self.handle.cluster().leader_status().leadership.leader.is_some()
+            && matches!(timeout(time_limit, self.handle.keyspace().linearize()).await, Ok(Ok(())))
     }
 
     /// Sends `request` to all members, and returns the responses that arrive within an election
     /// timeout.
     pub(crate) async fn query_all(&self, request: PeerRequest) -> BTreeMap<NodeId, PeerResponse> {
         let query = |id: NodeId| async move {
-            let response =
-                timeout(self.config.election_timeout, self.handle.query_member(id, request)).await;
+            let response = timeout(
+                self.config.raft.election_timeout,
+                self.handle.cluster().query_member(id, request),
+            )
+            .await;
             Some((id, response.ok()??))
         };
         let members: Vec<NodeId> = self.registry_and_members().1.current.keys().copied().collect();
@@ -295,7 +247,7 @@ impl Pilot {
         &self,
         mut change: impl FnMut(&mut Registry, &Members) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let changed = self.handle.change_registry(|registry, members| {
+        let changed = self.handle.cluster().change_registry(|registry, members| {
             let mut pruned = registry.clone();
             drop_expired(&mut pruned, self.observe_registry(registry));
             let mut changed = pruned.clone();
@@ -321,7 +273,7 @@ impl Pilot {
     pub(crate) fn machine_dir(&self) -> Result<MachineDir, Status> {
         let reason =
             "this cluster has no authority of its own, because `etcdd init` has not founded it";
-        let path = self.config.cluster.autopilot.machine_dir.clone();
+        let path = self.config.autopilot.machine_dir.clone();
         path.map(MachineDir).ok_or_else(|| Status::failed_precondition(reason))
     }
 
@@ -352,18 +304,18 @@ impl Pilot {
 
     /// Returns whether all members support shared settings and CA rotation.
     pub(crate) fn supports_shared_settings(&self) -> bool {
-        self.handle.peek(|state| state.level >= Level::SHARED_SETTINGS)
+        self.handle.cluster().peek(|state| state.level >= Level::SHARED_SETTINGS)
     }
 
     /// Returns whether all members send and check a [`pki::KeyProof`], and store the list of leaked
     /// backup keys. Such a proof shows that a machine has not missed a CA rotation.
     pub(crate) fn supports_rotation_lockout(&self) -> bool {
-        self.handle.peek(|state| state.level >= Level::CA_ROTATION_LOCKOUT)
+        self.handle.cluster().peek(|state| state.level >= Level::CA_ROTATION_LOCKOUT)
     }
 
     /// Waits until this member has applied all committed changes.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
-        self.handle.linearize().await.map_err(api::from_host_error)
+        self.handle.keyspace().linearize().await.map_err(api::from_host_error)
     }
 
     pub(crate) async fn require_shared_settings(&self) -> Result<(), Status> {
@@ -416,8 +368,7 @@ pub fn profile(
     config: &Config,
     machine: &MachineCredential,
 ) -> Result<CertificateProfile, pki::Error> {
-    let (life, sans) =
-        (config.cluster.autopilot.certificate_life, config.server_names(&machine.host()?));
+    let (life, sans) = (config.autopilot.certificate_life, config.server_names(&machine.host()?));
     Ok(CertificateProfile { life, sans, has_unique_serials: false })
 }
 

@@ -131,12 +131,12 @@ pub async fn discover(
     connector: &Connector,
 ) -> Result<DiscoveryRound, PeerLookupError> {
     let (settings, time_limit) =
-        (&config.cluster.autopilot, 2 * config.election_timeout + config.connect_timeout());
+        (&config.autopilot, 2 * config.raft.election_timeout + config.connect_timeout());
     let mut contacts = BTreeSet::from_iter(bootstrap_urls(config));
     if let Some(path) = &settings.machine_dir {
         contacts.extend(MachineDir(path.clone()).peers()?.iter().map(Url::to_string));
-    } else if config.initial_cluster.len() > 1 {
-        contacts.extend(config.initial_cluster.values().flat_map(Urls::to_strings));
+    } else if config.cluster.initial_members.len() > 1 {
+        contacts.extend(config.cluster.initial_members.values().flat_map(Urls::to_strings));
     }
     contacts.extend(
         join_all(settings.peers.iter().map(|url| resolve_contacts(url, time_limit))).await.concat(),
@@ -152,8 +152,8 @@ pub async fn discover(
     };
     let responses = join_all(contacts.into_iter().map(query)).await;
     Ok(DiscoveryRound {
-        timeline: recorded_timeline(&config.data_dir)?,
-        local_urls: config.advertise_peer_urls.to_strings(),
+        timeline: recorded_timeline(&config.storage.data_dir)?,
+        local_urls: config.peers.advertise_urls.to_strings(),
         bootstrap_urls: bootstrap_urls(config),
         responses,
     })
@@ -168,7 +168,7 @@ pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
             .is_member_removed(pilot.handle.identity())
     };
     while pilot.has_leader() || !discover(&pilot.config, connector).await.is_ok_and(shows_removal) {
-        sleep(ELECTION_WAIT_TIMEOUTS * pilot.config.election_timeout).await;
+        sleep(ELECTION_WAIT_TIMEOUTS * pilot.config.raft.election_timeout).await;
     }
 }
 
@@ -180,7 +180,7 @@ pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
 pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), ForceHazard> {
     for _ in 0..ELECTION_WAIT_TIMEOUTS {
         // Wait first, because stopping this member may have triggered an election.
-        sleep(config.election_timeout).await;
+        sleep(config.raft.election_timeout).await;
         let round = discover(config, connector).await;
         for (url, response) in
             round.map_err(|error| ForceHazard::CheckFailed(error.to_string()))?.responses
@@ -243,7 +243,7 @@ async fn running_presence(pilot: &Pilot) -> PresenceResponse {
     let presence = MachinePresence::Running(ClusterReport {
         cluster: pilot.handle.identity().cluster.0,
         has_quorum,
-        admits: pilot.config.cluster.autopilot.is_on,
+        admits: pilot.config.autopilot.is_on,
         members: members.current.values().cloned().collect(),
         replaced: registry.replaced.clone(),
         timeline: pilot.timeline_report().timeline,
@@ -258,7 +258,7 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
     let (id, peer_urls) = (ids::bootstrap_member(&urls, &pki::new_secret()), urls.to_strings());
     let reject = |message: &str| Err(Status::failed_precondition(message));
     let checked = pilot.update_registry(|registry, members| {
-        if !pilot.config.cluster.autopilot.is_on || registry.voters == 0 {
+        if !pilot.config.autopilot.is_on || registry.voters == 0 {
             return reject("the autopilot is not active yet; see `etcdctl autopilot status`");
         }
         if !registry.wants(&name) {
@@ -292,22 +292,22 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
     });
     checked.await?;
     let learner = Member { id: id.0, peer_urls, name: String::new(), ..own_member(&pilot.config) };
-    pilot.handle.add_spare_learner(learner).await.map_err(api::from_host_error)?;
+    pilot.handle.cluster().add_spare_learner(learner).await.map_err(api::from_host_error)?;
     let reason = format!("the machine {name:?} asked to join");
     info!("added-peer-id" = %id, "reason" = reason, "added a learner automatically");
-    pilot.handle.record_incident(&Incident::Added(id), &reason);
+    pilot.handle.cluster().record_incident(&Incident::Added(id), &reason);
     Ok(())
 }
 
 fn own_member(config: &Config) -> Member {
-    let (name, peer_urls) = (config.name.clone(), config.advertise_peer_urls.to_strings());
+    let (name, peer_urls) = (config.name.clone(), config.peers.advertise_urls.to_strings());
     Member { id: 0, peer_urls, is_learner: false, name, client_urls: Vec::new() }
 }
 
 fn bootstrap_urls(config: &Config) -> Vec<String> {
-    config.cluster.autopilot.founders.iter().map(Url::to_string).collect()
+    config.autopilot.founders.iter().map(Url::to_string).collect()
 }
 
 fn cluster_name(config: &Config) -> String {
-    pki::hash(&config.initial_cluster_token)
+    pki::hash(&config.cluster.initial_token)
 }

@@ -7,7 +7,7 @@
 //!
 //! Certificates belong either to a user or to a *machine*, a host that runs a member. All serial
 //! numbers of a machine share a prefix. [`Pilot`] is the handle to the local member, and
-//! `Handle::peek` reads a field of its applied state.
+//! `MemberHandle::peek` reads a field of its applied state.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -52,7 +52,7 @@ struct RevocationSelector<'a> {
 pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport, Status> {
     let reports = collect_reports(pilot).await;
     let (registry, can_revoke_unlisted) =
-        (pilot.registry_and_members().0, pilot.handle.can_revoke_unlisted());
+        (pilot.registry_and_members().0, pilot.handle.cluster().can_revoke_unlisted());
     let selector = RevocationSelector::new(pilot, &registry, name);
     let owns_serial = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
     let machine = registry.machines.iter().find(|it| owns_serial(it));
@@ -70,7 +70,7 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
     // The reason why some of the certificates may stay valid.
     let mut shortfall = None;
     if !selector.is_serial {
-        if !pilot.handle.revoke_unlisted(name).await.map_err(api::from_host_error)? {
+        if !pilot.handle.cluster().revoke_unlisted(name).await.map_err(api::from_host_error)? {
             shortfall = Some(NAMES_FULL);
         } else if !can_revoke_unlisted && pilot.machine_dir().is_ok() {
             shortfall = Some(UNLISTED_NEEDS_UPGRADE);
@@ -101,7 +101,11 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
 
     let mut warnings =
         remaining_access_warnings(&pilot.registry_and_members().0, &selector, &certificates);
-    if pilot.handle.peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty())) {
+    if pilot
+        .handle
+        .keyspace()
+        .peek(|state| state.auth.password(name).is_ok_and(|it| !it.is_empty()))
+    {
         warnings.push("the user's password still works; see `etcdctl user passwd`".to_owned());
     }
     warnings.extend(unconfirmed_warnings(pilot).await);
@@ -132,7 +136,7 @@ impl<'a> RevocationSelector<'a> {
         let is_serial = lengths.contains(&serial.len())
             && serial.chars().all(|item| item.is_ascii_hexdigit())
             && registry.certificates.iter().all(|item| item.user != user)
-            && pilot.handle.peek(|state| state.auth.users().all(|item| item != user));
+            && pilot.handle.keyspace().peek(|state| state.auth.users().all(|item| item != user));
         Self { user, serial, is_serial }
     }
 
@@ -201,7 +205,7 @@ impl<'a> RevocationSelector<'a> {
 
     fn explain_no_match(&self, pilot: &Pilot) -> String {
         let hint = "see `etcdctl cert list --all`";
-        match (pilot.handle.can_revoke_unlisted(), self.is_serial) {
+        match (pilot.handle.cluster().can_revoke_unlisted(), self.is_serial) {
             (true, true) => format!(
                 "no known certificate has the serial number {}; it is revoked in case a restore \
                  has lost its record; check for a typo, and {hint}",

@@ -49,9 +49,9 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
     let config = base
         .with_live_settings(&settings)
         .map_err(|reason| Status::invalid_argument(reason.to_string()))?;
-    let quota = config.quota_bytes.map_or(-1, u64::cast_signed);
+    let quota = config.keyspace.quota_bytes.map_or(-1, u64::cast_signed);
     registry.quota_bytes = settings.contains_key("quota-backend-bytes").then_some(quota);
-    (registry.retention_ns, registry.retention_revisions) = match config.auto_compaction {
+    (registry.retention_ns, registry.retention_revisions) = match config.keyspace.auto_compaction {
         _ if !settings.contains_key(COMPACTION_SETTINGS[1]) => (None, None),
         AutoCompaction::Periodic(period) => {
             (Some(period.as_nanos().try_into().unwrap_or(u64::MAX)), None)
@@ -168,7 +168,7 @@ pub(crate) async fn set(pilot: &Pilot, request: &ConfigSetRequest) -> Result<(),
 
 /// Updates the flags that machines inherit.
 pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
-    let own_flags = &pilot.config.cluster.autopilot.inherited_flags;
+    let own_flags = &pilot.config.autopilot.inherited_flags;
     if !pilot.supports_shared_settings()
         || pilot.registry_and_members().0.flags == *own_flags && pilot.is_registered()
     {
@@ -185,7 +185,7 @@ pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
         registry.flags = merge_flags(&registry.flags, own_flags, &in_use);
         // The data comes from another cluster's snapshot, so do not keep that cluster's backup
         // target.
-        if !pilot.is_registered() && pilot.handle.leading().ready {
+        if !pilot.is_registered() && pilot.handle.cluster().leader_status().ready {
             registry.settings.remove("backup-target");
         }
         Ok(())
@@ -249,7 +249,7 @@ fn apply_request(
     let target = &values["backup-target"];
     for name in changed.into_keys() {
         match &*name {
-            "backup-target" if Path::new(target).starts_with(&base.data_dir) => {
+            "backup-target" if Path::new(target).starts_with(&base.storage.data_dir) => {
                 return Err(SettingsEditError::TargetInDataDir);
             }
             "backup-target"

@@ -123,7 +123,7 @@ impl Memory {
     /// Like [`with_ceiling`](Self::with_ceiling), but the caches do not grow beyond their default
     /// sizes. Use this if other processes may need the memory too.
     #[must_use]
-    pub fn with_usual_caches(limit: u64, ceiling: u64) -> Self {
+    pub fn with_default_caches(limit: u64, ceiling: u64) -> Self {
         Self::with_shares(limit, ceiling, Shares::of(limit, DEFAULT_CACHES_LIMIT))
     }
 
@@ -147,7 +147,7 @@ impl Memory {
     /// Creates a budget that counts memory, but has no limit.
     #[must_use]
     pub fn unlimited() -> Self {
-        Self::with_usual_caches(u64::MAX, u64::MAX)
+        Self::with_default_caches(u64::MAX, u64::MAX)
     }
 
     /// Returns the limit, in bytes.

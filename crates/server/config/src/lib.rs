@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The `member` crate re-exports [`Config`] and its sub-configurations for applications that embed
-//! etcdd. Methods that are hidden from this documentation are only for that crate.
+//! etcdd.
 //!
 //! # Invariants
 //!
@@ -44,10 +44,13 @@ mod invalid;
 mod legacy_flags;
 mod live;
 mod logging;
+mod recovery;
 mod resources;
 pub mod secrets;
 mod security;
+mod serving;
 mod startup_fields;
+mod storage;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -56,12 +59,12 @@ mod warnings;
 mod yaml;
 
 pub use self::audit::AuditConfig;
-pub use self::config::{ClusterState, Config, LeaseCheckpoints};
+pub use self::config::Config;
 pub use advertise::host_name;
 pub use autopilot::{
     AutopilotConfig, AutopilotFlagError, BackupConfig, RECIPIENTS_FLAG, RestoreConfig,
 };
-pub use cluster::{ClusterConfig, JournalConfig, format_initial_cluster};
+pub use cluster::{ClusterConfig, ClusterState, format_initial_cluster};
 pub use compaction::{AutoCompaction, CompactionSteps};
 pub use diagnostics::{DiagnosticsConfig, TracingConfig};
 pub use error::{Error, JOURNAL_LOSS_REMEDY, OUTDATED_LOG_REMEDY};
@@ -74,3 +77,8 @@ pub use inheritance::{INIT_DEFAULTS, is_inherited, suggest_env_var};
 pub use invalid::BadConfig;
 pub use live::{SharedSettingError, check_retention};
 pub use logging::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
+pub use recovery::RecoveryConfig;
+pub use serving::{AuthConfig, ClientsConfig, MonitoringConfig, PeersConfig};
+pub use storage::{
+    ComponentsConfig, JournalConfig, KeyspaceConfig, LeaseCheckpoints, RaftConfig, StorageConfig,
+};

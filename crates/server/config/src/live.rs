@@ -8,10 +8,11 @@ use go::format_duration;
 use crate::autopilot::AutopilotFlagError;
 use crate::autopilot::{AutopilotConfig, canonical_host};
 use crate::compaction::AutoCompaction;
-use crate::config::{Config, quota};
+use crate::config::Config;
 use crate::flags::FlagParseError;
 use crate::flags::RawSettings;
 use crate::invalid::BadConfig;
+use crate::storage::quota;
 
 /// Why the shared settings of a cluster cannot be changed as requested.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,13 +41,13 @@ impl Config {
     /// Returns the flags that can change without a restart, with their current values.
     #[must_use]
     pub fn live_settings(&self) -> BTreeMap<String, String> {
-        let (mode, retention) = match self.auto_compaction {
+        let (mode, retention) = match self.keyspace.auto_compaction {
             // The mode is irrelevant while compaction is disabled.
             disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
             AutoCompaction::Periodic(period) => ("periodic", format_duration(period)),
             AutoCompaction::Revision(revisions) => ("revision", revisions.to_string()),
         };
-        let autopilot = &self.cluster.autopilot;
+        let autopilot = &self.autopilot;
         let backups = autopilot.backups.as_ref().filter(|value| value.saves);
         let values = [
             ("auto-compaction-mode", Some(mode.to_owned())),
@@ -57,7 +58,7 @@ impl Config {
             ("backup-target", backups.map(|value| value.target.clone())),
             (
                 "quota-backend-bytes",
-                Some(self.quota_bytes.map_or("-1".into(), |value| value.to_string())),
+                Some(self.keyspace.quota_bytes.map_or("-1".into(), |value| value.to_string())),
             ),
             ("tls-san", Some(join_sorted(&autopilot.sans))),
         ];
@@ -80,10 +81,10 @@ impl Config {
         let mut settings = RawSettings::defaults();
         let arguments = values.iter().map(|(name, value)| format!("--{name}={value}"));
         settings.parse_arguments(arguments)?;
-        config.quota_bytes = quota(settings.int("quota-backend-bytes"));
-        config.auto_compaction = AutoCompaction::from_settings(&settings)?;
+        config.keyspace.quota_bytes = quota(settings.int("quota-backend-bytes"));
+        config.keyspace.auto_compaction = AutoCompaction::from_settings(&settings)?;
         let AutopilotConfig { backups, sans, .. } = AutopilotConfig::parse_flags(&settings)?;
-        (config.cluster.autopilot.backups, config.cluster.autopilot.sans) = (backups, sans);
+        (config.autopilot.backups, config.autopilot.sans) = (backups, sans);
         Ok(config)
     }
 
@@ -106,9 +107,9 @@ impl Config {
     /// `own_host` and `--tls-san`.
     #[must_use]
     pub fn server_names(&self, own_host: &str) -> BTreeSet<String> {
-        let advertised = self.advertise_client_urls.iter().filter(|url| !url.is_unix());
+        let advertised = self.clients.advertise_urls.iter().filter(|url| !url.is_unix());
         let hosts = advertised.map(urls::Url::host).chain([own_host]).map(canonical_host);
-        hosts.chain(self.cluster.autopilot.sans.clone()).collect()
+        hosts.chain(self.autopilot.sans.clone()).collect()
     }
 }
 

@@ -45,7 +45,7 @@ fn detect_memory_budget(read: impl Fn(&Path) -> Option<String>) -> Memory {
     let limit = machine.min(cgroup);
     // A cgroup limit counts only if it is the tighter one, because Kubernetes limits the parent
     // cgroup of all pods to nearly the whole machine.
-    let create = if cgroup < machine { Memory::with_ceiling } else { Memory::with_usual_caches };
+    let create = if cgroup < machine { Memory::with_ceiling } else { Memory::with_default_caches };
     create(limit, limit.saturating_add(limit / 3))
 }
 

@@ -22,13 +22,15 @@ impl Config {
     pub fn feature_gate_states(&self) -> Vec<GateState> {
         gate_states(|gate| {
             Some(match gate {
-                "CompactHashCheck" => self.cluster.compact_hash_check,
-                "FastLeaseKeepAlive" => self.fast_lease_keep_alive,
-                "InitialCorruptCheck" => self.initial_corrupt_check,
-                "LeaseCheckpoint" => self.lease_checkpoints != LeaseCheckpoints::Never,
-                "LeaseCheckpointPersist" => self.lease_checkpoints == LeaseCheckpoints::Stored,
-                "PriorityRequest" => self.priority_request,
-                "SetMemberLocalAddr" => self.set_member_local_addr,
+                "CompactHashCheck" => self.recovery.compact_hash_check,
+                "FastLeaseKeepAlive" => self.keyspace.fast_lease_keep_alive,
+                "InitialCorruptCheck" => self.recovery.initial_corrupt_check,
+                "LeaseCheckpoint" => self.keyspace.lease_checkpoints != LeaseCheckpoints::Never,
+                "LeaseCheckpointPersist" => {
+                    self.keyspace.lease_checkpoints == LeaseCheckpoints::Stored
+                }
+                "PriorityRequest" => self.keyspace.priority_request,
+                "SetMemberLocalAddr" => self.peers.set_member_local_addr,
                 _ => return None,
             })
         })
@@ -45,7 +47,7 @@ impl Config {
         fields.extend(self.maintenance_fields());
         fields.extend(self.discovery_fields());
         fields.push(("downgrade-check-interval", duration(self.cluster.downgrade_check_interval)));
-        fields.push(("max-learners", json!(self.learners_max)));
+        fields.push(("max-learners", json!(self.cluster.learners_max)));
         fields.push(("v2-deprecation", json!("write-only")));
         fields
     }
@@ -56,24 +58,24 @@ impl Config {
         let mut settings = vec![
             (
                 "audit-log-outputs",
-                if self.cluster.audit.outputs.is_empty() { "off" } else { "on" }.to_owned(),
+                if self.audit.outputs.is_empty() { "off" } else { "on" }.to_owned(),
             ),
-            ("election-timeout", self.election_timeout.as_millis().to_string()),
-            ("heartbeat-interval", self.heartbeat.as_millis().to_string()),
-            ("learner-serves", self.cluster.serves_as_learner().to_string()),
-            ("max-learners", self.learners_max.to_string()),
-            ("max-request-bytes", self.request_bytes_max.to_string()),
-            ("max-txn-ops", self.txn_ops_max.to_string()),
-            ("pre-vote", self.pre_vote.to_string()),
+            ("election-timeout", self.raft.election_timeout.as_millis().to_string()),
+            ("heartbeat-interval", self.raft.heartbeat.as_millis().to_string()),
+            ("learner-serves", self.serves_as_learner().to_string()),
+            ("max-learners", self.cluster.learners_max.to_string()),
+            ("max-request-bytes", self.clients.request_bytes_max.to_string()),
+            ("max-txn-ops", self.keyspace.txn_ops_max.to_string()),
+            ("pre-vote", self.raft.pre_vote.to_string()),
         ];
-        let autopilot = &self.cluster.autopilot;
+        let autopilot = &self.autopilot;
         settings.extend(autopilot.is_on.then(|| ("autopilot", "true".to_owned())));
         if autopilot.machine_dir.is_some() {
             settings.push(("certificate-life", go::format_duration(autopilot.certificate_life)));
         }
         // `--consensus` is listed only for `journal`, because members with the other consensus
         // implementations can be mixed in one cluster.
-        if let Some(journal) = &self.cluster.journal {
+        if let Some(journal) = &self.storage.journal {
             settings.push(("consensus", "journal".to_owned()));
             settings.push(("journal-checkpoint-bytes", journal.checkpoint_bytes_min.to_string()));
         }
@@ -81,45 +83,48 @@ impl Config {
     }
 
     fn member_fields(&self) -> [StartupLogField; 13] {
-        let wal_dir = json!(self.wal_dir.as_deref().unwrap_or("".as_ref()));
+        let wal_dir = json!(self.storage.wal_dir.as_deref().unwrap_or("".as_ref()));
         [
             ("name", json!(self.name)),
-            ("data-dir", json!(self.data_dir)),
+            ("data-dir", json!(self.storage.data_dir)),
             ("wal-dir", wal_dir.clone()),
             ("wal-dir-dedicated", wal_dir),
-            ("member-dir", json!(self.data_dir.join("member"))),
-            ("force-new-cluster", json!(self.cluster.force_new)),
-            ("heartbeat-interval", json!(format!("{:?}", self.heartbeat))),
-            ("election-timeout", json!(format!("{:?}", self.election_timeout))),
-            ("initial-election-tick-advance", json!(self.initial_election_tick_advance)),
-            ("snapshot-count", json!(self.snapshot_count)),
-            ("max-wals", json!(self.wals_max)),
-            ("max-snapshots", json!(self.snapshots_max)),
-            ("snapshot-catchup-entries", json!(self.snapshot_catchup_entries)),
+            ("member-dir", json!(self.storage.data_dir.join("member"))),
+            ("force-new-cluster", json!(self.recovery.force_new)),
+            ("heartbeat-interval", json!(format!("{:?}", self.raft.heartbeat))),
+            ("election-timeout", json!(format!("{:?}", self.raft.election_timeout))),
+            ("initial-election-tick-advance", json!(self.raft.initial_election_tick_advance)),
+            ("snapshot-count", json!(self.raft.snapshot_count)),
+            ("max-wals", json!(self.raft.wals_max)),
+            ("max-snapshots", json!(self.raft.snapshots_max)),
+            ("snapshot-catchup-entries", json!(self.raft.snapshot_catchup_entries)),
         ]
     }
 
     fn address_fields(&self, is_initialized: bool) -> [StartupLogField; 11] {
-        let metrics = self.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
+        let metrics = self.monitoring.listen_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
         // etcd ignores `--initial-cluster` and its token once the member is initialized.
         let (cluster, token) = match is_initialized {
             true => (String::new(), ""),
-            false => (format_initial_cluster(&self.initial_cluster), &*self.initial_cluster_token),
+            false => (
+                format_initial_cluster(&self.cluster.initial_members),
+                &*self.cluster.initial_token,
+            ),
         };
-        let state = match self.initial_cluster_state {
+        let state = match self.cluster.initial_state {
             ClusterState::New => "new",
             ClusterState::Existing => "existing",
         };
         let local = self.local_address().map(|address| address.to_string());
         [
-            ("initial-advertise-peer-urls", json!(self.advertise_peer_urls.to_strings())),
-            ("listen-peer-urls", json!(self.listen_peer_urls.to_strings())),
-            ("advertise-client-urls", json!(self.advertise_client_urls.to_strings())),
-            ("listen-client-urls", json!(self.listen_client_urls.to_strings())),
+            ("initial-advertise-peer-urls", json!(self.peers.advertise_urls.to_strings())),
+            ("listen-peer-urls", json!(self.peers.listen_urls.to_strings())),
+            ("advertise-client-urls", json!(self.clients.advertise_urls.to_strings())),
+            ("listen-client-urls", json!(self.clients.listen_urls.to_strings())),
             ("listen-metrics-urls", json!(metrics)),
             ("local-address", json!(local.unwrap_or_default())),
-            ("cors", json!(self.http.cors)),
-            ("host-whitelist", json!(self.http.host_whitelist)),
+            ("cors", json!(self.clients.http.cors)),
+            ("host-whitelist", json!(self.clients.http.host_whitelist)),
             ("initial-cluster", json!(cluster)),
             ("initial-cluster-state", json!(state)),
             ("initial-cluster-token", json!(token)),
@@ -128,10 +133,10 @@ impl Config {
 
     fn limit_fields(&self) -> [StartupLogField; 6] {
         [
-            ("quota-backend-bytes", self.quota_bytes.map_or(json!(-1), Json::from)),
-            ("max-request-bytes", json!(self.request_bytes_max)),
-            ("max-concurrent-streams", json!(self.concurrent_streams_max)),
-            ("pre-vote", json!(self.pre_vote)),
+            ("quota-backend-bytes", self.keyspace.quota_bytes.map_or(json!(-1), Json::from)),
+            ("max-request-bytes", json!(self.clients.request_bytes_max)),
+            ("max-concurrent-streams", json!(self.clients.concurrent_streams_max)),
+            ("pre-vote", json!(self.raft.pre_vote)),
             ("feature-gates", json!(self.changed_gates())),
             // A legacy etcd flag, which the `InitialCorruptCheck` feature gate replaces.
             ("initial-corrupt-check", json!(false)),
@@ -139,10 +144,10 @@ impl Config {
     }
 
     fn maintenance_fields(&self) -> [StartupLogField; 5] {
-        let (mode, retention) = self.auto_compaction.log_fields();
+        let (mode, retention) = self.keyspace.auto_compaction.log_fields();
         [
-            ("corrupt-check-time-interval", duration(self.cluster.corrupt_check_interval)),
-            ("compact-check-time-interval", duration(self.cluster.compact_hash_check_interval)),
+            ("corrupt-check-time-interval", duration(self.recovery.corrupt_check_interval)),
+            ("compact-check-time-interval", duration(self.recovery.compact_hash_check_interval)),
             ("auto-compaction-mode", json!(mode)),
             ("auto-compaction-retention", json!(retention)),
             ("auto-compaction-interval", json!(retention)),
@@ -175,15 +180,15 @@ impl Config {
 
     /// Returns the feature gates that differ from their defaults, sorted by name.
     fn changed_gates(&self) -> String {
-        let checkpoints = self.lease_checkpoints;
+        let checkpoints = self.keyspace.lease_checkpoints;
         let gates = [
-            ("CompactHashCheck=true", self.cluster.compact_hash_check),
-            ("FastLeaseKeepAlive=false", !self.fast_lease_keep_alive),
-            ("InitialCorruptCheck=true", self.initial_corrupt_check),
+            ("CompactHashCheck=true", self.recovery.compact_hash_check),
+            ("FastLeaseKeepAlive=false", !self.keyspace.fast_lease_keep_alive),
+            ("InitialCorruptCheck=true", self.recovery.initial_corrupt_check),
             ("LeaseCheckpoint=true", checkpoints != LeaseCheckpoints::Never),
             ("LeaseCheckpointPersist=true", checkpoints == LeaseCheckpoints::Stored),
-            ("PriorityRequest=true", self.priority_request),
-            ("SetMemberLocalAddr=true", self.set_member_local_addr),
+            ("PriorityRequest=true", self.keyspace.priority_request),
+            ("SetMemberLocalAddr=true", self.peers.set_member_local_addr),
         ];
         let changed = gates.iter().filter(|(_, is_changed)| *is_changed).map(|(gate, _)| *gate);
         changed.collect::<Vec<_>>().join(",")

@@ -30,19 +30,19 @@ pub(crate) fn assert_rejected(cases: &[(&[&str], &str)]) {
 #[test]
 fn the_default_is_a_single_member_on_the_standard_ports() {
     let config = config(&[]);
-    assert_eq!(config.data_dir, Path::new("default.etcd"));
-    assert_eq!(config.listen_client_urls.to_string(), "http://localhost:2379");
-    assert_eq!(config.initial_cluster["default"].to_string(), "http://localhost:2380");
-    assert_eq!(config.quota_bytes, Some(2 << 30));
+    assert_eq!(config.storage.data_dir, Path::new("default.etcd"));
+    assert_eq!(config.clients.listen_urls.to_string(), "http://localhost:2379");
+    assert_eq!(config.cluster.initial_members["default"].to_string(), "http://localhost:2380");
+    assert_eq!(config.keyspace.quota_bytes, Some(2 << 30));
     assert_eq!(config.request_timeout(), Duration::from_secs(7));
-    assert_eq!(config.watch_progress_interval, Duration::from_secs(600));
+    assert_eq!(config.keyspace.watch_progress_interval, Duration::from_secs(600));
 }
 
 #[test]
 fn a_name_without_initial_cluster_creates_a_single_member_cluster() {
     let config = config(&["--name=a", "--initial-advertise-peer-urls=http://10.0.0.1:2380"]);
-    assert_eq!(config.initial_cluster["a"].to_string(), "http://10.0.0.1:2380");
-    assert_eq!(config.data_dir, Path::new("a.etcd"));
+    assert_eq!(config.cluster.initial_members["a"].to_string(), "http://10.0.0.1:2380");
+    assert_eq!(config.storage.data_dir, Path::new("a.etcd"));
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn invalid_discovery_and_check_flags_are_rejected() {
 
 #[test]
 fn srv_discovery_verifies_the_domain_unless_a_peer_ca_is_set() {
-    let name = |flags: &[&str]| config(flags).peer_tls.server_name;
+    let name = |flags: &[&str]| config(flags).peers.tls.server_name;
     assert_eq!(name(&["--discovery-srv=a.test"]).as_deref(), Some("a.test"));
     assert_eq!(name(&["--discovery-srv=a.test", "--peer-trusted-ca-file=ca.pem"]), None);
     assert_eq!(name(&[]), None);
@@ -149,17 +149,17 @@ fn edge_case_values_are_interpreted_as_in_etcd() {
         "--listen-client-urls=unix:///run/etcd.sock",
         "--advertise-client-urls=unix:/run/etcd.sock",
     ]);
-    assert_eq!(config.quota_bytes, None);
-    assert_eq!((config.txn_ops_max, config.learners_max), (0, 0));
-    assert_eq!(config.watch_progress_interval, Duration::from_millis(200));
+    assert_eq!(config.keyspace.quota_bytes, None);
+    assert_eq!((config.keyspace.txn_ops_max, config.cluster.learners_max), (0, 0));
+    assert_eq!(config.keyspace.watch_progress_interval, Duration::from_millis(200));
 }
 
 #[test]
 fn the_autopilot_enables_each_corruption_check_that_no_flag_disables() {
     let checks = |flags: &[&str]| {
         let config = config(&[&["--autopilot", "--autopilot-peers=http://a:2380"], flags].concat());
-        let is_hourly = config.cluster.corrupt_check_interval == Some(Duration::from_secs(3_600));
-        [config.initial_corrupt_check, config.cluster.compact_hash_check, is_hourly]
+        let is_hourly = config.recovery.corrupt_check_interval == Some(Duration::from_secs(3_600));
+        [config.recovery.initial_corrupt_check, config.recovery.compact_hash_check, is_hourly]
     };
     assert_eq!(checks(&[]), [true; 3]);
     assert_eq!(checks(&["--feature-gates=LeaseCheckpoint=true"]), [true; 3]);
@@ -170,7 +170,7 @@ fn the_autopilot_enables_each_corruption_check_that_no_flag_disables() {
 #[test]
 fn the_watch_progress_interval_has_etcds_minimum() {
     let config = config(&["--watch-progress-notify-interval=1ms"]);
-    assert_eq!(config.watch_progress_interval, Duration::from_millis(100));
+    assert_eq!(config.keyspace.watch_progress_interval, Duration::from_millis(100));
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn keepalive_settings_follow_grpc_go() {
             &format!("--grpc-keepalive-interval={interval}"),
             &format!("--grpc-keepalive-timeout={timeout}"),
         ]);
-        let Keepalive { interval, timeout } = config.keepalive;
+        let Keepalive { interval, timeout } = config.clients.keepalive;
         (interval.as_secs(), timeout.as_millis())
     };
     assert_eq!(keepalive("10s", "3s"), (10, 3_000));
@@ -211,7 +211,7 @@ fn compaction_retention_accepts_hours_durations_and_revisions() {
         ];
         let Ok(Invocation::Run(settings)) = parse([], variables) else { panic!("{retention}") };
         let config = Config::from_settings(&settings).expect("the variables are valid");
-        assert_eq!(config.auto_compaction, compaction);
+        assert_eq!(config.keyspace.auto_compaction, compaction);
         let fields = config.startup_log_fields(false, "0.1.3");
         let field = |name| {
             &fields.iter().find(|(field_name, _)| *field_name == name).expect("it is shown").1
@@ -244,7 +244,7 @@ fn invalid_compaction_settings_are_rejected() {
 #[test]
 fn feature_gates_select_the_lease_checkpoint_mode() {
     let checkpoints =
-        |gates: &str| config(&[&format!("--feature-gates={gates}")]).lease_checkpoints;
+        |gates: &str| config(&[&format!("--feature-gates={gates}")]).keyspace.lease_checkpoints;
     assert_eq!(checkpoints(""), LeaseCheckpoints::Never);
     assert_eq!(checkpoints("LeaseCheckpoint=true"), LeaseCheckpoints::Noted);
     let both = "LeaseCheckpoint=true,LeaseCheckpointPersist=true";
@@ -277,10 +277,10 @@ fn the_local_address_is_the_first_routable_advertised_ip() {
 
 #[test]
 fn http_flags_are_parsed_and_validated() {
-    let defaults = config(&[]).http;
+    let defaults = config(&[]).clients.http;
     assert_eq!([defaults.cors, defaults.host_whitelist], [[].into(), ["*".to_owned()].into()]);
-    assert_eq!(config(&["--cors=*"]).http.cors, ["*".to_owned()].into());
-    let custom = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).http;
+    assert_eq!(config(&["--cors=*"]).clients.http.cors, ["*".to_owned()].into());
+    let custom = config(&["--cors=http://b:80,http://a:80", "--host-whitelist=b,a,b"]).clients.http;
     assert_eq!(custom.cors, ["http://a:80", "http://b:80"].map(String::from).into());
     assert_eq!(custom.host_whitelist, ["a", "b"].map(String::from).into());
     assert_rejected(&[(
@@ -347,6 +347,6 @@ fn the_startup_log_line_has_etcds_fields() {
 #[test]
 fn force_new_cluster_on_applies_only_to_the_named_member() {
     let is_forced =
-        |name| Config::from_flags([name, "--force-new-cluster-on=b"]).unwrap().cluster.force_new;
+        |name| Config::from_flags([name, "--force-new-cluster-on=b"]).unwrap().recovery.force_new;
     assert_eq!(["--name=a", "--name=b"].map(is_forced), [false, true]);
 }

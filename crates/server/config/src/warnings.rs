@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use crate::config::WATCH_PROGRESS_MIN;
+use crate::storage::WATCH_PROGRESS_MIN;
 use crate::table::NAME_DEFAULT;
 use crate::{Config, LeaseCheckpoints, RawSettings};
 
@@ -22,7 +22,7 @@ impl RawSettings {
         for (_, warning) in DEPRECATED.iter().filter(|(flag, _)| self.is_set_explicitly(flag)) {
             warn!("{warning}");
         }
-        if config.lease_checkpoints == LeaseCheckpoints::Noted {
+        if config.keyspace.lease_checkpoints == LeaseCheckpoints::Noted {
             warn!(
                 "Detected that checkpointing is enabled without persistence. Consider enabling \
                  feature gate LeaseCheckpointPersist"
@@ -36,7 +36,7 @@ impl RawSettings {
             );
         }
         if self.text("data-dir").is_empty() {
-            warn!("data-dir" = %config.data_dir.display(), "'data-dir' was empty; using default");
+            warn!("data-dir" = %config.storage.data_dir.display(), "'data-dir' was empty; using default");
         }
         let progress = self.value("watch-progress-notify-interval").positive_duration();
         if progress.is_some_and(|interval| interval < WATCH_PROGRESS_MIN) {

@@ -11,7 +11,7 @@ use bolt::digest;
 use home::LockableFile;
 use raftlog::Identity;
 use state::database::{CONSISTENT_INDEX, META, MixedClusterState, TERM, set_members};
-use state::open::V2Content;
+use state::mixed::V2Content;
 use state::read::{hash_kv, legacy_hash_kv};
 use state::{Machine, Members, Version};
 use units::{Index, Position, Revision, Term};
@@ -113,7 +113,7 @@ impl StateCopy {
             members: Members::default(),
             applied: Position::default(),
             version,
-            open_version: version.unwrap_or(Version { major: 3, minor: 7, patch: 0 }),
+            mixed_version: version.unwrap_or(Version { major: 3, minor: 7, patch: 0 }),
             v2: V2Content::default(),
         };
         let target = TargetDir::create(scratch, &[])?;

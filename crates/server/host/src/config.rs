@@ -1,5 +1,4 @@
-//! The settings of a member: [`Config`] for the general ones, [`MemberResources`] for memory and
-//! background work, and [`JournalingConfig`] for a member whose log is in an external database.
+//! The settings of a member: [`Config`], and [`JournalingConfig`] if its log is in a journal.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,14 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Fault;
-use budget::Memory;
 use node::TrimPolicy;
 use pipeline::Inline;
 use state::{Published, Version};
 use upkeep::Checks;
 
 use crate::disks::{OpenJournal, Scratch};
-use crate::removal_claims::RemovalClaims;
 
 /// The default for [`JournalingConfig::checkpoint_bytes_min`]. A new member reads and applies this
 /// many bytes of entries in about a second.
@@ -53,6 +50,9 @@ pub struct Config {
     pub watch: watch::Config,
     /// How much of the Raft log is retained.
     pub trim: TrimPolicy,
+    /// The maximum bytes of log that a leader retains for lagging peers, in addition to
+    /// [`trim`](Self::trim). The leader also retains no more than the size of the store.
+    pub catch_up_bytes_max: u64,
     /// The request timeout (etcd: 5 s plus two election timeouts).
     pub request_timeout: Duration,
     /// The maximum size of a command, in bytes (etcd: 1.5 MiB).
@@ -66,9 +66,16 @@ pub struct Config {
     pub compaction_versions_max: Option<usize>,
     /// The pause between two compaction steps; `None` to let the scheduler decide.
     pub compaction_rest: Option<Duration>,
+    /// The factor by which background work may increase request latency. A factor of 1 throttles
+    /// background work the most, and 0 disables throttling.
+    pub upkeep_slowdown: u32,
     /// Whether a starting member shortens its first election timeout once it is connected to a
     /// majority of the voters.
     pub hasten_first_election: bool,
+    /// Whether this member ignores each peer that has already had a leader, until
+    /// [`trust`](crate::MemberHandle::trust) is called for that peer. Set for a member that is
+    /// bootstrapping a cluster.
+    pub distrusts_peers: bool,
     /// Whether the member rejects membership changes that could cost the cluster its quorum.
     pub strict_changes: bool,
     /// The maximum number of members that the consensus implementation supports; `None` if there is
@@ -111,46 +118,6 @@ pub struct Config {
     pub scratch: Option<Scratch>,
     /// Whether the member repairs itself when a CORRUPT alarm is raised for it.
     pub auto_repair: bool,
-}
-
-/// A member's memory budget, its background pacing, and other settings that are not in [`Config`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct MemberResources {
-    /// The memory budget for requests, responses and buffers. By default, it has no limit.
-    pub memory: Memory,
-    /// The factor by which background work may increase request latency. A factor of 1 throttles
-    /// background work the most, and 0 disables throttling.
-    pub upkeep_slowdown: u32,
-    /// Whether this member ignores each peer that has already had a leader, until
-    /// [`Handle::trust`](crate::Handle::trust) is called for that peer. Set for a member that is
-    /// bootstrapping a cluster.
-    pub distrusts_peers: bool,
-    /// The file that records a committed index up to which the Raft log is known to be synced.
-    /// Startup compares the log with it, to detect a log that was rolled back. Only a durable log
-    /// can have one.
-    pub high_water_mark: Option<home::HighWaterMark>,
-    /// Collects peers' claims that this member was removed from the cluster, so that they can be
-    /// checked against the member's timeline (an ID of its cluster's history, which changes with
-    /// each restore or forced start). `None` if the member has no timeline; it then stops at the
-    /// first claim.
-    pub removal_claims: Option<Arc<RemovalClaims>>,
-    /// The maximum bytes of log that a leader retains for lagging peers, in addition to
-    /// [`Config::trim`]. The leader also retains no more than the size of the store.
-    pub catch_up_bytes_max: u64,
-}
-
-impl Default for MemberResources {
-    fn default() -> Self {
-        Self {
-            memory: Memory::unlimited(),
-            upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN,
-            distrusts_peers: false,
-            high_water_mark: None,
-            removal_claims: None,
-            catch_up_bytes_max: 0,
-        }
-    }
 }
 
 /// The settings of a member whose consensus uses a journal, a log in an external database.

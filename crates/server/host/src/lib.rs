@@ -49,7 +49,7 @@
 //!
 //! - Each request completes exactly once: with its result, with a rejection, or with an error that
 //!   says that the outcome is unknown.
-//! - A read after [`Handle::linearize`] sees every write that completed before that call.
+//! - A read after [`Keyspace::linearize`] sees every write that completed before that call.
 //! - A revision is sent to watchers before it can be read.
 //! - A write is acknowledged only after it is durable. A disk failure stops the member. A full disk
 //!   does not: the member rejects requests that need space before it writes anything for them.
@@ -65,7 +65,7 @@
 //!
 //! # Where to start
 //!
-//! [`Handle`] is the interface of a running member. A put goes from there through `requests` and
+//! [`MemberHandle`] is the interface of a running member. A put goes from its [`Keyspace`] through `requests` and
 //! `queues` to `threads`. [`start()`] shows how the subsystems are connected.
 
 mod config;
@@ -96,7 +96,7 @@ mod threads;
 mod tokens;
 mod upkeep_tasks;
 
-pub use config::{CHECKPOINT_BYTES_MIN, Config, JournalingConfig, MemberResources, RevisionRaise};
+pub use config::{CHECKPOINT_BYTES_MIN, Config, JournalingConfig, RevisionRaise};
 pub use data_extent::data_extent;
 pub use disks::space::{DataDisk, DiskSpace, MeasureSpace, SpaceMonitor};
 pub use disks::{
@@ -104,7 +104,7 @@ pub use disks::{
     Scratch, SnapshotChunk, join_parallel, send_snapshot_file,
 };
 pub use error::{Error, StopReason, TimeoutCause, WriteError};
-pub use handle::Handle;
+pub use handle::{Cluster, Keyspace, MemberHandle};
 pub use inbox::Inbox;
 pub use latest::LeaderStatus;
 pub use monitoring::{DurationsByKind, Metrics};
@@ -112,6 +112,6 @@ pub use offline_repair::OfflineRepairDriver;
 pub use pipeline::{Inline, find_history_conflict, reset_log_to_copy};
 pub use removal_claims::RemovalClaims;
 pub use requests::{LeaseKeys, WatchStream};
-pub use start::{MakeConsensus, MemberComponents, bootstrap, start, start_journaled, start_with};
+pub use start::{MakeConsensus, MemberComponents, bootstrap, start, start_journaled};
 pub use upkeep::{Checks, RepairError};
 pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};

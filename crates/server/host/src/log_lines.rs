@@ -2,7 +2,7 @@
 //! scripts written for etcd wait for them.
 //!
 //! Some lines concern a *mixed cluster*, which etcd members can join. The messages call such a
-//! cluster "open", and an etcdd-only cluster "closed". `Published::open_version` is the etcd
+//! cluster "open", and an etcdd-only cluster "closed". `Published::mixed_version` is the etcd
 //! version that a mixed cluster admits.
 
 pub(crate) mod accounts;
@@ -17,7 +17,7 @@ use go::format_size;
 use node::Marker;
 use proto::ETCD_VERSION;
 use proto::etcdserverpb::{AlarmMember, AlarmType};
-use state::open::DivergenceRisk;
+use state::mixed::DivergenceRisk;
 use state::{Alarms, AppliedBatch, CommandOp, Level, Published, Refusal, Version, describe};
 use tracing::{error, info, warn};
 use transport::PeerProgram;
@@ -51,7 +51,7 @@ pub(crate) fn log_startup(latest: &LatestState, quota_bytes: Option<u64>) {
         "cluster-version" = version.map_or_else(|| "to_be_decided".to_owned(), short_version),
         "starting etcd server"
     );
-    if let Some(version) = published.open_version() {
+    if let Some(version) = published.mixed_version() {
         log_mixed_cluster(version);
     }
     let term = latest.leader_status().leadership.term;
@@ -204,7 +204,7 @@ pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
     {
         info!("target-version" = %target, "The server is ready to downgrade");
     }
-    match (previous.open_version(), published.open_version()) {
+    match (previous.mixed_version(), published.mixed_version()) {
         (from, Some(to)) if from != Some(to) => log_mixed_cluster(to),
         (Some(_), None) => info!("cluster-id" = %cluster, "the cluster is closed"),
         _ => {}

@@ -8,7 +8,6 @@ mod families;
 mod journal_metrics;
 
 use std::collections::BTreeMap;
-use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
 
 use hosting::unix_ms;
@@ -69,10 +68,6 @@ pub struct Metrics {
     pub(crate) snapshot_saves: Histogram,
     pub(crate) snapshot_installs: Gauge,
 }
-
-// The released API guarantees this trait. The implementation is sound, because no code panics while
-// it holds one of the locks in `Metrics`.
-impl RefUnwindSafe for Metrics {}
 
 /// Command latency histograms, by command kind and by success.
 #[derive(Debug)]
@@ -221,7 +216,7 @@ impl Metrics {
         for (histograms, counts) in self.applies.0.iter().zip(&stats.commands) {
             for (histogram, count) in histograms.iter().zip(counts) {
                 if *count > 0 {
-                    histogram.took_each(took, u64::from(*count));
+                    histogram.record_each(took, u64::from(*count));
                 }
             }
         }

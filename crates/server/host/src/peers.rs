@@ -1,7 +1,7 @@
 //! Owns the transport: tracks which peers exist and are connected, and sends peer RPCs and
 //! snapshots to them.
 //!
-//! The transport also needs this member's *local status* ([`Standing`]). It says whether the
+//! The transport also needs this member's *local status* ([`MixedStatus`]). It says whether the
 //! cluster is *mixed*, which means that etcd members may join, and gives the *command level*, the
 //! set of enabled replicated features.
 
@@ -24,7 +24,7 @@ use state::{Level, Members, Published, Version};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::sleep;
 use tracing::info;
-use transport::{CallError, Peer, Source, Standing, Transport};
+use transport::{CallError, MixedStatus, Peer, Source, Transport};
 use units::{Index, NodeId};
 use upkeep::peer_rpc::PeerFeatures;
 
@@ -93,7 +93,7 @@ struct TransportState {
     peers: BTreeMap<NodeId, Peer>,
     members: Option<Arc<Members>>,
     /// The local status that was last passed to the transport.
-    local_status: Standing,
+    local_status: MixedStatus,
 }
 
 /// A snapshot that is being sent.
@@ -269,9 +269,9 @@ impl PeerNetwork {
         self.frames_rejected.load(Ordering::Relaxed)
     }
 
-    fn set_local_status(&self, transport_state: &mut TransportState, local_status: Standing) {
+    fn set_local_status(&self, transport_state: &mut TransportState, local_status: MixedStatus) {
         transport_state.local_status = local_status;
-        self.is_mixed_cluster.store(local_status.open_at.is_some(), Ordering::Relaxed);
+        self.is_mixed_cluster.store(local_status.mixed_version.is_some(), Ordering::Relaxed);
         if let Some(transport) = &transport_state.transport {
             transport.set_standing(local_status);
         }
@@ -309,9 +309,9 @@ impl TransportState {
 
 /// Derives the local status from the applied state. The transport uses it to decide whether peers
 /// may run etcd, and which entries they may be sent.
-fn local_status(published: &Published) -> Standing {
-    let mut local_status = Standing::default();
-    local_status.open_at = ClusterPolicy::of(published)
+fn local_status(published: &Published) -> MixedStatus {
+    let mut local_status = MixedStatus::default();
+    local_status.mixed_version = ClusterPolicy::of(published)
         .admitted_etcd
         .map(|Version { major, minor, patch }| [major, minor, patch]);
     local_status.level = published.level.0;

@@ -53,7 +53,7 @@ pub(crate) struct ClusterPolicy {
 
 impl ClusterPolicy {
     pub(crate) fn of(state: &Published) -> Self {
-        let admitted_etcd = state.open_version();
+        let admitted_etcd = state.mixed_version();
         let is_mixed_cluster = admitted_etcd.is_some();
         Self {
             admitted_etcd,

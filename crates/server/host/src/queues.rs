@@ -11,16 +11,16 @@ use hosting::{BlockingQueue, Clock, Waiters};
 use machine_etcd::{EtcdMachine, MachineRequest, MachineResponse};
 use node::Event;
 use pipeline::{Applier, LogWriter, OrderWork, Orderer, StateWork};
-use state::Verdict;
+use state::Outcome;
 use upkeep::{Upkeep, peer_rpc};
 
 use self::streams::WatchChannels;
 use crate::error::{Error, StopReason};
 
 /// The result of a proposal or a linearizable read. For a proposal, it is `Some` with the command's
-/// result (the [`Verdict`]). For a read, it is `None`, and means that the applied state is now
+/// result (the [`Outcome`]). For a read, it is `None`, and means that the applied state is now
 /// recent enough to be read.
-pub(crate) type ProposalOrReadResult = Result<Option<Verdict>, Error>;
+pub(crate) type ProposalOrReadResult = Result<Option<Outcome>, Error>;
 
 /// The state machine of a member.
 pub(crate) type HostedMachine = EtcdMachine<StopReason>;

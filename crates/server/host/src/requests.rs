@@ -3,7 +3,7 @@
 //!
 //! - A [`Ticket`] is a request ID. The caller registers the ticket, and the result is delivered by
 //!   that ID.
-//! - A [`Verdict`] is the result of an applied command.
+//! - A [`Outcome`] is the result of an applied command.
 //! - The *published* state is the latest applied state, which any thread may read.
 //! - The cluster's *command level* is the set of replicated features that it has enabled. Each
 //!   command needs some minimum level.
@@ -35,7 +35,7 @@ use prost::Message;
 use scheduler::LatencySignal;
 use state::admission::{self, AvailableSpace, ProposedWrite, WriteRejection};
 use state::{
-    Command, CommandKind, Level, MemberChange, Members, Published, StorageQuota, Verdict, encode,
+    Command, CommandKind, Level, MemberChange, Members, Outcome, Published, StorageQuota, encode,
     required_level,
 };
 use tokio::sync::oneshot;
@@ -110,7 +110,7 @@ impl LocalRequests {
         command: Command,
         priority: ProposalPriority,
         allowed_leader: AllowedLeader,
-    ) -> impl Future<Output = Result<Verdict, Error>> + Send {
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let result = self.write(command, priority, allowed_leader, None);
         async move {
             result.await.map_err(|error| {
@@ -135,7 +135,7 @@ impl LocalRequests {
         priority: ProposalPriority,
         allowed_leader: AllowedLeader,
         quota: Option<StorageQuota>,
-    ) -> impl Future<Output = Result<Verdict, WriteError>> + Send {
+    ) -> impl Future<Output = Result<Outcome, WriteError>> + Send {
         let (needed_level, kind) = (required_level(&command), CommandKind::of(&command));
         let admission_result = self.latest.peek(|state| {
             let has_level = needed_level.max(Level::IMPORTED) <= state.level;
@@ -269,7 +269,7 @@ impl LocalRequests {
             let _barrier_result = timeout(self.config.request_timeout, barrier).await;
         }
         match outcome? {
-            Verdict::Members(members) => Ok(members),
+            Outcome::Members(members) => Ok(members),
             outcome => {
                 unreachable!("a membership change must return the member list, got {outcome:?}")
             }
@@ -360,7 +360,7 @@ impl LocalRequests {
         ticket: Ticket,
         event: Event,
         started: Instant,
-    ) -> impl Future<Output = Result<Verdict, Error>> + Send {
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let was_leaderless = self.latest.leader_status().leadership.leader.is_none();
         let pending = PendingProposal::new(&self.metrics);
         let sent = self.send(ticket, event);

@@ -18,8 +18,7 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
 use crate::requests::{
-    LeadershipHandover, LeaseRequests, LocalRequests, MembershipChanges, PeerRpcService,
-    RegistrationDriver,
+    LeadershipHandover, LocalRequests, MembershipChanges, PeerRpcService, RegistrationDriver,
 };
 use crate::shutdown::Shutdown;
 use crate::threads::{MemberThreads, SnapshotSender};
@@ -41,7 +40,6 @@ pub(crate) struct MemberSubsystems {
     pub(crate) tokens: Arc<SimpleTokens>,
     pub(crate) requests: Arc<LocalRequests>,
     pub(crate) handover: Arc<LeadershipHandover>,
-    pub(crate) leases: Arc<LeaseRequests>,
     pub(crate) members: Arc<MembershipChanges>,
     pub(crate) registration: Option<Arc<RegistrationDriver>>,
     pub(crate) peer_rpc: Arc<PeerRpcService>,
@@ -123,7 +121,7 @@ impl Teardown {
         self.hashes.close().await;
         // Use a blocking thread, because closing may write files.
         let closed = self.runtime.spawn_blocking(move || {
-            // A `Handle` can outlive the member, and its published state would keep the engine's
+            // A `MemberHandle` can outlive the member, and its published state would keep the engine's
             // files open. Replace that state with one that does not refer to the engine.
             self.latest.publish(Arc::new(self.latest.published().closed()));
             self.peers.abort_snapshots();

@@ -1,14 +1,5 @@
 //! Starts a member: checks that its Raft log, storage engine and configuration are consistent, and
 //! creates its state machines.
-//!
-//! These terms are used throughout:
-//!
-//! - [`Opened`] is an opened Raft log, with the state that was read from it.
-//! - A [`Marker`] is Raft's snapshot metadata: a log position and the membership at that position.
-//! - The *published* state is the applied state that readers see.
-//! - The *spool* is the directory for received snapshots.
-//! - `upkeep` is the state machine for background maintenance, and the *hub* the one for watchers.
-//! - `StopReason::Unfit` means that the configuration or the data is incompatible with the cluster.
 
 mod recovery;
 mod wiring;
@@ -17,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::{Backend, Fault};
+use budget::Memory;
 use consensus::{Consensus, StartMismatch};
 use home::HighWaterMark;
 use hosting::{Clock, RequestIdGenerator, Spool, entropy, unix_ms};
@@ -36,15 +28,16 @@ use watch::Hub;
 
 use self::recovery::{force_new_cluster, raise_revision};
 use self::wiring::StartupContext;
-use crate::config::{Config, JournalingConfig, MemberResources};
+use crate::config::{Config, JournalingConfig};
 use crate::disks::space::SpaceMonitor;
 use crate::disks::{MeteredEngine, MeteredLog, Pace, SharedStores, raise_high_water_mark};
 use crate::error::{StopReason, io_failure};
-use crate::handle::Handle;
+use crate::handle::MemberHandle;
 use crate::inbox::Inbox;
 use crate::latest::LatestState;
 use crate::monitoring::{Metrics, disk_histogram};
 use crate::queues::{HostedMachine, WorkQueues};
+use crate::removal_claims::RemovalClaims;
 
 /// The limits of the smallest compaction step. Such a step takes about as long as a log sync, so
 /// requests hardly notice it.
@@ -79,6 +72,15 @@ pub struct MemberComponents {
     pub space: SpaceMonitor,
     /// The runtime for tasks and for blocking calls. Its timers must be enabled.
     pub runtime: Runtime,
+    /// The memory budget for requests, responses and buffers.
+    pub memory: Memory,
+    /// The file that records a committed index up to which the Raft log is known to be synced.
+    /// Startup compares the log with it, to detect a log that was rolled back. Only a durable log
+    /// can have one.
+    pub high_water_mark: Option<HighWaterMark>,
+    /// Collects peers' claims that this member was removed from the cluster, so that they can be
+    /// checked against its timeline. Without it, the member stops at the first claim.
+    pub removal_claims: Option<Arc<RemovalClaims>>,
 }
 
 /// Creates the consensus state machine from the state that the member starts with.
@@ -96,28 +98,13 @@ pub fn start(
     components: MemberComponents,
     config: Config,
     peers: Vec<Peer>,
-) -> Result<Handle, StopReason> {
-    start_with(components, config, peers, MemberResources::default())
-}
-
-/// Like [`start()`], but with a memory budget and a limit on how much background work may slow
-/// requests.
-///
-/// # Errors
-///
-/// Fails in the same cases as [`start()`].
-pub fn start_with(
-    components: MemberComponents,
-    config: Config,
-    peers: Vec<Peer>,
-    resources: MemberResources,
-) -> Result<Handle, StopReason> {
-    launch(components, config, peers, resources, None)
+) -> Result<MemberHandle, StopReason> {
+    launch(components, config, peers, None)
 }
 
 /// Starts a member whose consensus uses a journal, a log in an external database. Its local log
 /// must have a member ID that was never used before. The member adds itself to the member list, and
-/// is then [ready](Handle::ready).
+/// is then [ready](MemberHandle::ready).
 ///
 /// Such a cluster has no quorum, so the quorum settings have no effect. Repairs are disabled too,
 /// because a damaged member can restart with an empty engine instead.
@@ -129,9 +116,8 @@ pub fn start_with(
 pub fn start_journaled(
     components: MemberComponents,
     config: Config,
-    resources: MemberResources,
     journaling: JournalingConfig,
-) -> Result<Handle, StopReason> {
+) -> Result<MemberHandle, StopReason> {
     if config.force_new_cluster {
         return Err(StopReason::Unfit(
             "cannot force a new cluster: a journal has no quorum".into(),
@@ -145,21 +131,21 @@ pub fn start_journaled(
         auto_repair: false,
         ..config
     };
-    launch(components, config, Vec::new(), resources, Some(journaling))
+    launch(components, config, Vec::new(), Some(journaling))
 }
 
 fn launch(
     components: MemberComponents,
     mut config: Config,
     peers: Vec<Peer>,
-    resources: MemberResources,
     journaling: Option<JournalingConfig>,
-) -> Result<Handle, StopReason> {
+) -> Result<MemberHandle, StopReason> {
     let MemberComponents { log: mut opened, backend, consensus, transport, .. } = components;
     let MemberComponents { inbox, mut space, runtime, .. } = components;
+    let MemberComponents { memory, high_water_mark, removal_claims, .. } = components;
     let metrics = Arc::new(Metrics::default());
     let backend: Arc<dyn Backend> = Arc::new(MeteredEngine::new(backend, Arc::clone(&metrics)));
-    let pace = Arc::new(Pace::new(resources.upkeep_slowdown));
+    let pace = Arc::new(Pace::new(config.upkeep_slowdown));
     backend.set_pacer(pace.clone());
     let identity = opened.identity;
     (config.consensus.id, config.consensus.seed) = (identity.node, entropy());
@@ -173,7 +159,7 @@ fn launch(
     // the log. Remove the file only now that `open_state` has reconciled the two, because the next
     // start would need it if this one had failed earlier.
     spool.finish_install().map_err(|error| io_failure("removing an installed snapshot", &error))?;
-    if let Some(mark) = &resources.high_water_mark {
+    if let Some(mark) = &high_water_mark {
         check_high_water_mark(mark, &opened, &config)?;
     }
     // Every disk counts as having ample space until the first check, so check before any request is
@@ -193,35 +179,35 @@ fn launch(
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
     let mut node = Node::new(node, start, consensus_machine);
     pipeline::load_retained_entries(&mut node, &opened, published.applied.index)?;
-    let node = configure_node(node, clock, &resources, identity.node, &published);
+    let node = configure_node(node, clock, &config, identity.node, &published);
     let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
     let stores = SharedStores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).batch_applies_after(APPLY_BATCHING_AFTER);
     let metered_log =
         MeteredLog::new(opened.log, Arc::clone(&metrics), Arc::clone(&pace), space.free_space());
     let log_writer = LogWriter::new(Box::new(metered_log));
-    let applier = new_applier(machine, hub, &config, pace, resources.memory.shares().heads);
+    let applier = new_applier(machine, hub, &config, pace, memory.shares().heads);
     let upkeep = new_upkeep(clock, &config, &published, &*transport);
     let upkeep = if has_journal { upkeep.with_journal() } else { upkeep };
     let latest = LatestState::new(identity, term, published, has_journal.then(Arc::default));
     let context = StartupContext {
         queues: Arc::new(WorkQueues::new(orderer, log_writer, applier, upkeep, clock)),
         latest: Arc::new(latest),
-        config: Arc::new(config),
         ids: Arc::new(ids),
         spool: Arc::new(spool.with_sync_histogram(disk_histogram())),
         stores: Arc::new(stores),
         free_space: space.free_space(),
-        memory: resources.memory,
-        high_water_mark: resources.high_water_mark,
-        catch_up_bytes_max: resources.catch_up_bytes_max,
-        removal_claims: resources.removal_claims,
+        memory,
+        high_water_mark,
+        catch_up_bytes_max: config.catch_up_bytes_max,
+        config: Arc::new(config),
+        removal_claims,
         clock,
         metrics,
         runtime,
         journaling,
     };
-    Ok(Handle(Arc::new(context.start(space, &inbox, transport, peers))))
+    Ok(MemberHandle::new(context.start(space, &inbox, transport, peers)))
 }
 
 /// Creates the request ID generator. Request IDs normally contain the low bits of the member ID.
@@ -240,11 +226,11 @@ fn request_ids(node: NodeId, journaling: Option<&JournalingConfig>) -> RequestId
 fn configure_node(
     node: Node,
     clock: Clock,
-    resources: &MemberResources,
+    config: &Config,
     id: NodeId,
     published: &Published,
 ) -> Node {
-    let mut node = if resources.distrusts_peers { node.distrusting() } else { node };
+    let mut node = if config.distrusts_peers { node.distrusting() } else { node };
     if let Some(timeline) = published.enforced_timeline(id) {
         node.handle(clock.now(), Event::Timeline(Arc::clone(timeline)));
     }
@@ -267,7 +253,7 @@ fn open_state(
     if machine.published().members.removed.contains(&opened.identity.node) {
         return Err(StopReason::Removed);
     }
-    if machine.published().open_version().is_some() && !transport.speaks_etcd() {
+    if machine.published().mixed_version().is_some() && !transport.speaks_etcd() {
         return Err(StopReason::NoTransportForEtcd);
     }
     if let Some(reason) = machine.published().out_of_service() {
@@ -335,7 +321,7 @@ fn check_journal(
     let reason = match (consensus.has_journal(), journaling) {
         (true, None) => "the chosen consensus needs a journal",
         (false, Some(_)) => "the chosen consensus uses no journal",
-        (true, Some(_)) if published.open_version().is_some() => {
+        (true, Some(_)) if published.mixed_version().is_some() => {
             "a cluster that is open for etcd cannot use a journal"
         }
         _ => return Ok(()),

@@ -88,6 +88,9 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         revision_raise: None,
         scratch: None,
         auto_repair: false,
+        catch_up_bytes_max: 0,
+        upkeep_slowdown: scheduler::DEFAULT_SLOWDOWN,
+        distrusts_peers: false,
         checks: crate::Checks::default(),
     }
 }

@@ -50,7 +50,7 @@ mod workers;
 
 pub use handshake::{ClientInfo, Handshaker};
 pub use serve::{
-    BoundSockets, Keepalive, Listeners, Options, connections_max, for_all_clients,
+    BoundSockets, Keepalive, Listeners, Options, RouterFactory, connections_max, for_all_clients,
     log_descriptors_reserved,
 };
 pub use socket::{BindError, BoundAddresses, IncomingTunnels, PortSharing, Tunnel};

@@ -11,9 +11,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use budget::{Grant, Holder, Memory, Purpose, Reclaimer};
 use futures_util::FutureExt;
-use futures_util::future::{AbortHandle, AbortRegistration, Abortable};
+use futures_util::future::{AbortHandle, AbortRegistration, Abortable, BoxFuture};
 use hyper::body::Body;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -21,7 +22,6 @@ use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
 use tls::Acceptor;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -165,9 +165,12 @@ impl Options {
     }
 }
 
-/// Returns a service factory that gives every client a clone of `service`.
-pub fn for_all_clients<S: Clone>(service: S) -> impl Fn(ClientInfo) -> S + Clone {
-    move |_| service.clone()
+/// Picks the router for each connection.
+pub type RouterFactory = Arc<dyn Fn(ClientInfo) -> Router + Send + Sync>;
+
+/// Returns a factory that gives every client the same router.
+pub fn for_all_clients(router: Router) -> RouterFactory {
+    Arc::new(move |_| router.clone())
 }
 
 /// Sockets that are bound but not listening yet. The kernel refuses connections to them
@@ -298,33 +301,31 @@ impl Listeners {
         }
     }
 
-    /// Serves connections on the threads of `workers` until `stop` becomes true. `service` creates
-    /// the service for each connection. After `stop`, in-flight requests have up to `drain_timeout`
-    /// to complete. Dropping the returned future closes all connections immediately.
-    pub async fn serve<S, B>(
+    /// Like [`serve`](Self::serve), for routers. This is not generic, so that all such servers share
+    /// one copy of the HTTP code, which takes seconds to compile.
+    pub fn serve_routers(
         self,
-        service: impl Fn(ClientInfo) -> S + Clone + Send + 'static,
+        routers: RouterFactory,
         workers: ConnectionThreads,
         options: Options,
         stop: watch::Receiver<bool>,
         drain_timeout: Duration,
-    ) where
-        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
-        S: Clone + Send + 'static,
-        S::Future: Send,
-        B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
-    {
-        let service = move |client: ClientInfo, _: Option<Holder>| service(client);
-        self.serve_with_holders(service, workers, options, stop, drain_timeout).await;
+    ) -> BoxFuture<'static, ()> {
+        let service = move |client, _| routers(client);
+        Box::pin(self.serve(service, workers, options, stop, drain_timeout))
     }
 
-    /// Like [`serve`](Self::serve), but `service` also receives the connection's account in the
-    /// memory budget, if [`with_memory_budget`](Self::with_memory_budget) has set one.
+    /// Serves connections on the threads of `workers` until `stop` becomes true. After that,
+    /// in-flight requests have up to `drain_timeout` to complete. Dropping the returned future
+    /// closes all connections immediately.
+    ///
+    /// `service` creates the service for each connection. It receives the connection's account in
+    /// the memory budget, if [`with_memory_budget`](Self::with_memory_budget) has set one.
     ///
     /// # Panics
     ///
     /// Panics if a listener uses TLS and `options` has no handshaker.
-    pub async fn serve_with_holders<S, B>(
+    pub async fn serve<S, B>(
         self,
         service: impl Fn(ClientInfo, Option<Holder>) -> S + Clone + Send + 'static,
         workers: ConnectionThreads,
@@ -447,19 +448,9 @@ impl AcceptLoop {
                 startup_gate: self.startup_gate.clone(),
                 _guards,
             };
-            // Plaintext gets its own future, so that its tasks reserve no space for TLS state.
-            match options.handshaker.clone() {
-                None => {
-                    let client = ClientInfo { address: from, ..ClientInfo::default() };
-                    let serving = connection.serve(stream, client, service);
-                    connections.spawn_on(Abortable::new(serving, abort), &runtime)
-                }
-                Some(handshaker) => {
-                    let tls_params = TlsParams { handshaker, tls_mode: self.tls_mode, from };
-                    let serving = connection.handshake_and_serve(stream, tls_params, service);
-                    connections.spawn_on(Abortable::new(serving, abort), &runtime)
-                }
-            };
+            let tls = options.handshaker.clone().map(|handshaker| (handshaker, self.tls_mode));
+            let serving = connection.serve(stream, from, tls, service);
+            connections.spawn_on(Abortable::new(serving, abort), &runtime);
         }
         let Self { listener, workers, .. } = self;
         // Close the listener first, so that new connections are refused and clients fail over.
@@ -526,51 +517,39 @@ struct ConnectionTask {
     _guards: (ThreadAssignment, Option<SlotGuard>, OwnedSemaphorePermit, Watcher),
 }
 
-/// The inputs to the TLS handshake of a new connection.
-struct TlsParams {
-    handshaker: Handshaker,
-    tls_mode: TlsMode,
-    from: Option<SocketAddr>,
-}
-
-impl ConnectionTask {
-    /// Performs the TLS handshake, and serves the connection. The handshake is skipped if TLS is
-    /// optional and the client speaks plaintext. A client that never completes its handshake does
-    /// not delay shutdown.
-    async fn handshake_and_serve<S, B>(
-        self,
-        stream: ClientStream,
-        tls_params: TlsParams,
-        service: impl Fn(ClientInfo, Option<Holder>) -> S,
-    ) where
-        S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
-        S: Clone + Send + 'static,
-        S::Future: Send,
-        B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
-    {
-        let TlsParams { handshaker, tls_mode, from } = tls_params;
-        let mut stop = self.stop.clone();
+/// Performs the TLS handshake, unless TLS is optional and the client speaks plaintext. Returns `None`
+/// if the handshake fails. A client that never completes it does not delay shutdown.
+///
+/// The future is boxed, so that the task of a connection reserves no space for it.
+fn handshake(
+    stream: ClientStream,
+    client: ClientInfo,
+    (handshaker, tls_mode): (Handshaker, TlsMode),
+    mut stop: watch::Receiver<bool>,
+) -> BoxFuture<'static, Option<(ClientStream, ClientInfo)>> {
+    Box::pin(async move {
         if tls_mode == TlsMode::Optional {
             let uses_tls = tokio::select! {
                 uses_tls = stream.begins_with_tls() => uses_tls,
-                _ = stop.wait_for(|stop| *stop) => return,
+                _ = stop.wait_for(|stop| *stop) => return None,
             };
             if !uses_tls {
-                let client = ClientInfo { address: from, ..ClientInfo::default() };
-                return self.serve(stream, client, service).await;
+                return Some((stream, client));
             }
         }
-        if let Some((stream, certificate)) = handshaker.accept(stream, from, stop).await {
-            let client = ClientInfo { address: from, certificate, is_secure: true };
-            self.serve(stream, client, service).await;
-        }
-    }
+        let (stream, certificate) = handshaker.accept(stream, client.address, stop).await?;
+        let client = ClientInfo { certificate, is_secure: true, ..client };
+        Some((ClientStream::Tunnel(Box::new(stream)), client))
+    })
+}
 
+impl ConnectionTask {
     /// Serves the connection until it closes.
     async fn serve<S, B>(
         self,
-        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-        client: ClientInfo,
+        mut stream: ClientStream,
+        from: Option<SocketAddr>,
+        tls: Option<(Handshaker, TlsMode)>,
         service: impl Fn(ClientInfo, Option<Holder>) -> S,
     ) where
         S: Service<Request<RequestBody>, Response = Response<B>, Error = Infallible>,
@@ -579,6 +558,11 @@ impl ConnectionTask {
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
         let Self { mut builder, executor, stop, holder, startup_gate, _guards } = self;
+        let mut client = ClientInfo { address: from, ..ClientInfo::default() };
+        if let Some(tls) = tls {
+            let Some(secured) = handshake(stream, client, tls, stop.clone()).await else { return };
+            (stream, client) = secured;
+        }
         let Some(stream) = until_serving(startup_gate, stream).await else { return };
         executor.load().set_client(&client);
         let service = service(client, holder.clone());

@@ -151,6 +151,7 @@ pub(crate) struct SocketFile(PathBuf);
 pub(crate) enum ClientStream {
     Tcp(TcpStream),
     Unix(UnixStream),
+    /// A stream inside another protocol: the peer transport, or TLS.
     Tunnel(Box<dyn Tunnel>),
 }
 

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use axum::Router;
 use config::build_info::RELEASE;
 use datadir::{JournalPart, Journals};
-use host::Handle;
 
 use crate::context::CheckedConfig;
 use crate::serving::RoutesFactory;
-use crate::{BadConfig, Config, Error, Member, Parts};
+use crate::{BadConfig, Config, Error, Handle, Member, Parts};
 
 /// A builder for a [`Member`]. It specifies the available components, and the routes that the
 /// member serves in addition to etcd's API. The `etcdd` binary uses [`Assembly::usual`]. An
@@ -111,7 +110,7 @@ impl Assembly {
         check_features_compiled_in(&config)?;
         let (config, mut chosen) = self.parts.resolve(config)?;
         crate::autopilot_tasks::check_config(&config, &chosen)?;
-        if let Some(journal) = &config.cluster.journal {
+        if let Some(journal) = &config.storage.journal {
             chosen.journal = Some(self.journals.connector(&journal.location)?);
         }
         let Self { routes, release, .. } = self;
@@ -121,14 +120,14 @@ impl Assembly {
 
 /// Rejects a setting that needs a Cargo feature that is not compiled in.
 fn check_features_compiled_in(
-    Config { cluster, http, diagnostics, .. }: &Config,
+    Config { autopilot, clients, diagnostics, .. }: &Config,
 ) -> Result<(), BadConfig> {
-    let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
+    let lacks_gateway = clients.http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
     let lacks_call_log = diagnostics.call_log && !cfg!(feature = "front-debug");
-    let lacks_v2 = cluster.enable_v2 && !cfg!(feature = "front-v2");
-    let lacks_console = cluster.enable_console && !cfg!(feature = "front-console");
-    let lacks_backups = cluster.autopilot.backups.is_some() && !cfg!(feature = "backups");
+    let lacks_v2 = clients.enable_v2 && !cfg!(feature = "front-v2");
+    let lacks_console = clients.enable_console && !cfg!(feature = "front-console");
+    let lacks_backups = autopilot.backups.is_some() && !cfg!(feature = "backups");
     for (is_missing, setting, feature) in [
         (lacks_backups, "--backup-target", "backups"),
         (lacks_gateway, "--enable-grpc-gateway: the JSON gateway", "front-gateway"),

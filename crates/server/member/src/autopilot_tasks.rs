@@ -10,7 +10,7 @@ use api::Api;
 use autopilot::backups::{self, CurrentSchedule};
 use autopilot::{Pilot, TlsListeners, certificates, presence, settings};
 use config::{BadConfig, Config};
-use host::{Handle, StopReason};
+use host::{MemberHandle, StopReason};
 use tokio::task::JoinSet;
 use tracing::warn;
 use urls::Scheme;
@@ -29,10 +29,10 @@ pub(crate) struct AutopilotTasks {
 
 /// Rejects autopilot flags that are inconsistent, or that the chosen components do not support.
 pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<(), BadConfig> {
-    let settings = &config.cluster.autopilot;
+    let settings = &config.autopilot;
     #[cfg(feature = "backups")]
     backups::check_flags(settings).map_err(|reason| BadConfig::Cluster(reason.to_string()))?;
-    let mut urls = config.advertise_peer_urls.iter();
+    let mut urls = config.peers.advertise_urls.iter();
     let is_supported = components.stores.log.is_durable()
         && components.stores.engine.is_durable()
         && components.consensus.members_max().is_none()
@@ -40,7 +40,7 @@ pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<
         && urls.all(|url| matches!(url.scheme(), Scheme::Http | Scheme::Https));
     let reason = if settings.is_on && !is_supported {
         "--autopilot is not supported with parts in memory, solo, QUIC, or peers on Unix sockets"
-    } else if settings.machine_dir.is_some() && config.peer_tls.trusted.is_none() {
+    } else if settings.machine_dir.is_some() && config.peers.tls.trusted.is_none() {
         "--machine-dir needs --peer-trusted-ca-file"
     } else {
         return Ok(());
@@ -52,7 +52,7 @@ impl AutopilotTasks {
     /// Creates the autopilot state, and starts applying certificate revocations. Must be called
     /// before the first peer connects.
     pub(crate) fn new(
-        handle: &Handle,
+        handle: &MemberHandle,
         MemberContext { config, security, .. }: &MemberContext,
     ) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
@@ -96,16 +96,16 @@ impl AutopilotTasks {
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
     pub(crate) fn start_after_join(
         &mut self,
-        handle: &Handle,
+        handle: &MemberHandle,
         ctx: &Arc<MemberContext>,
         api: &Api,
     ) {
-        handle.start_recording_changes();
+        handle.cluster().start_recording_changes();
         autopilot::listener_rules::apply_revocations(&self.pilot);
         self.tasks.spawn(autopilot::undo_own_drain(self.pilot.clone()));
         #[cfg(feature = "backups")]
         self.tasks.spawn(self.schedule.clone().run(self.pilot.clone(), api.services_as_root()));
-        if !ctx.config.cluster.autopilot.is_on {
+        if !ctx.config.autopilot.is_on {
             return;
         }
         // Stop the member if the cluster has revoked the credential with which this host renews its

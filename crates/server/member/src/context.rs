@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use axum::Router;
 use backend::{Backend, Fault, Stats};
-use budget::Shares;
+use budget::{Memory, Shares};
 use config::{ClusterState, Config, Error, LeaseCheckpoints};
 use consensus::{Limits, ReadPolicy};
 use datadir::etcd::{AdoptionSettings, save_history};
 use datadir::{DataDir, JournalConnector, RecoveryFiles};
 use host::{
-    Handle, Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents, MemberResources,
+    Inbox, Inline, JournalingConfig, MakeConsensus, MemberComponents, MemberHandle, RemovalClaims,
     RevisionRaise, Scratch, SpaceMonitor, StopReason,
 };
 use lifecycle::StartFlags;
@@ -56,7 +56,9 @@ pub(crate) struct MemberContext {
     pub(crate) data: DataDir,
     pub(crate) chosen: ChosenParts,
     pub(crate) security: MemberTls,
-    pub(crate) resources: MemberResources,
+    pub(crate) memory: Memory,
+    /// `None` with a journal.
+    pub(crate) removal_claims: Option<Arc<RemovalClaims>>,
     pub(crate) audit: Option<AuditWriter>,
     /// The map from wall-clock time to revision.
     pub(crate) time_map: Arc<Mutex<TimeMap>>,
@@ -155,19 +157,13 @@ impl MemberContext {
     pub(crate) fn new(
         CheckedConfig { config, chosen, release }: CheckedConfig,
     ) -> Result<Self, Error> {
-        let audit =
-            AuditWriter::start(&config.cluster.audit).map_err(|why| Error::Log(why.to_string()))?;
+        let audit = AuditWriter::start(&config.audit).map_err(|why| Error::Log(why.to_string()))?;
         let security = MemberTls::open(&config, &*chosen.transport)?;
-        let data = DataDir::at(&config.data_location(), &chosen.stores);
-        let mut resources = MemberResources::default();
-        resources.memory = config.cluster.memory_budget();
-        resources.upkeep_slowdown = config.cluster.upkeep_slowdown;
-        resources.removal_claims = chosen.journal.is_none().then(Arc::default);
-        if !has_custom_catchup_entries(&config) && chosen.stores.log.is_durable() {
-            resources.catch_up_bytes_max = log_bytes_within_fd_limit();
-        }
-        info!("memory-limit-bytes" = resources.memory.limit(), "set the memory budget");
-        if resources.memory.limit() < budget::LIMIT_BYTES_MIN {
+        let data = DataDir::at(&config.storage.location(), &chosen.stores);
+        let memory = config.cluster.memory_budget();
+        let removal_claims = chosen.journal.is_none().then(Arc::default);
+        info!("memory-limit-bytes" = memory.limit(), "set the memory budget");
+        if memory.limit() < budget::LIMIT_BYTES_MIN {
             tracing::warn!(
                 "recommended-bytes" = budget::LIMIT_BYTES_MIN,
                 "the memory budget is small, so caches shrink and large requests wait"
@@ -178,7 +174,8 @@ impl MemberContext {
             data,
             chosen,
             security,
-            resources,
+            memory,
+            removal_claims,
             audit,
             time_map: Arc::default(),
             release,
@@ -189,16 +186,16 @@ impl MemberContext {
     pub(crate) fn start_flags(&self) -> StartFlags {
         let Self { config, chosen, .. } = self;
         StartFlags {
-            joins_existing: config.initial_cluster_state == ClusterState::Existing,
+            joins_existing: config.cluster.initial_state == ClusterState::Existing,
             has_journal: chosen.journal.is_some(),
-            auto_repair: config.cluster.auto_repair,
-            autopilot: config.cluster.autopilot.is_on,
-            has_machine_dir: config.cluster.autopilot.machine_dir.is_some(),
-            autopilot_restore: config.cluster.autopilot.restores,
+            auto_repair: config.recovery.auto_repair,
+            autopilot: config.autopilot.is_on,
+            has_machine_dir: config.autopilot.machine_dir.is_some(),
+            autopilot_restore: config.autopilot.restores,
             force_new: false,
-            initial_corrupt_check: config.initial_corrupt_check,
+            initial_corrupt_check: config.recovery.initial_corrupt_check,
             allows_outdated_etcd: config.cluster.allow_outdated_etcd,
-            learners_max: config.learners_max,
+            learners_max: config.cluster.learners_max,
             has_volatile_log: !chosen.stores.log.is_durable(),
             has_volatile_engine: !chosen.stores.engine.is_durable(),
             speaks_etcd: chosen.transport.speaks_etcd(),
@@ -209,9 +206,9 @@ impl MemberContext {
     /// journal, which does not support that.
     pub(crate) fn etcd_conversion(&self) -> Option<AdoptionSettings> {
         self.chosen.journal.is_none().then(|| AdoptionSettings {
-            data_dir: self.config.data_dir.clone(),
-            wal_dir: self.config.wal_dir.clone(),
-            learners_max: self.config.learners_max,
+            data_dir: self.config.storage.data_dir.clone(),
+            wal_dir: self.config.storage.wal_dir.clone(),
+            learners_max: self.config.cluster.learners_max,
             stores: self.chosen.stores.clone(),
         })
     }
@@ -223,21 +220,24 @@ impl MemberContext {
 
     /// Builds the configuration for the `host` crate.
     pub(crate) fn host_config(&self) -> host::Config {
-        let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
+        let (members_max, memory) = (self.chosen.consensus.members_max(), &self.memory);
         let mut config = host_config(&self.config, &self.data.spool, members_max, memory.shares());
-        if has_custom_catchup_entries(&self.config) && self.chosen.stores.log.is_durable() {
-            config.trim.kept_bytes_max = log_bytes_within_fd_limit();
+        if self.chosen.stores.log.is_durable() {
+            match has_custom_catchup_entries(&self.config) {
+                true => config.trim.kept_bytes_max = log_bytes_within_fd_limit(),
+                false => config.catch_up_bytes_max = log_bytes_within_fd_limit(),
+            }
         }
         config
     }
 
     pub(crate) fn recovery_files(&self) -> RecoveryFiles {
-        RecoveryFiles::at(&self.config.data_dir)
+        RecoveryFiles::at(&self.config.storage.data_dir)
     }
 
     /// Returns advice on salvaging data, which is appended to every error about damaged data.
     pub(crate) fn salvage_hint(&self) -> String {
-        datadir::salvage_hint(&self.config.data_dir, self.config.wal_dir.as_deref())
+        datadir::salvage_hint(&self.config.storage.data_dir, self.config.storage.wal_dir.as_deref())
     }
 
     /// Returns the scratch location where a repair stores the copy that it fetches from a peer.
@@ -270,15 +270,15 @@ fn host_config(
 ) -> host::Config {
     host::Config {
         name: config.name.clone(),
-        client_urls: config.advertise_client_urls.to_strings(),
+        client_urls: config.clients.advertise_urls.to_strings(),
         version: proto::ETCD_VERSION.parse().expect("the API version is valid"),
         consensus: consensus::Config {
             // Placeholders: `host` sets the real ID and seed.
             id: NodeId(u64::MAX),
             seed: 0,
-            heartbeat: config.heartbeat,
-            election_timeout: config.election_timeout,
-            pre_vote: config.pre_vote,
+            heartbeat: config.raft.heartbeat,
+            election_timeout: config.raft.election_timeout,
+            pre_vote: config.raft.pre_vote,
             check_quorum: true,
             reads: ReadPolicy::Quorum,
             limits: limits_within(shares.log),
@@ -287,52 +287,55 @@ fn host_config(
             node: NodeId(u64::MAX),
             lease: state::LeaseConfig {
                 ttl_min_s: ttl_min_s(config),
-                election_timeout: config.election_timeout,
+                election_timeout: config.raft.election_timeout,
                 retry: config.request_timeout(),
-                checkpoint_every: (config.lease_checkpoints != LeaseCheckpoints::Never)
+                checkpoint_every: (config.keyspace.lease_checkpoints != LeaseCheckpoints::Never)
                     .then_some(LEASE_CHECKPOINT_INTERVAL),
             },
-            quota_bytes: config.quota_bytes,
-            learners_max: config.learners_max,
-            store_checkpoints: config.lease_checkpoints == LeaseCheckpoints::Stored,
-            retention: config.auto_compaction.retention(),
+            quota_bytes: config.keyspace.quota_bytes,
+            learners_max: config.cluster.learners_max,
+            store_checkpoints: config.keyspace.lease_checkpoints == LeaseCheckpoints::Stored,
+            retention: config.keyspace.auto_compaction.retention(),
             level: state::Level::NEWEST,
         },
         watch: watch::Config {
             ring_bytes_max: shares.watch_ring,
-            progress_every: config.watch_progress_interval,
+            progress_every: config.keyspace.watch_progress_interval,
             seed: 0,
         },
         trim: trim_policy(config),
         request_timeout: config.request_timeout(),
-        request_bytes_max: config.request_bytes_max,
-        token_ttl: config.auth_token_ttl,
-        compaction_versions_max: config.compaction_steps.versions_max.map(usize::from),
-        compaction_rest: config.compaction_steps.rest,
-        slow_apply: config.warning_apply_duration,
-        hasten_first_election: config.initial_election_tick_advance,
-        strict_changes: config.strict_reconfig_check,
+        request_bytes_max: config.clients.request_bytes_max,
+        token_ttl: config.auth.token_ttl,
+        compaction_versions_max: config.storage.compaction_steps.versions_max.map(usize::from),
+        compaction_rest: config.storage.compaction_steps.rest,
+        slow_apply: config.monitoring.warning_apply_duration,
+        hasten_first_election: config.raft.initial_election_tick_advance,
+        strict_changes: config.cluster.strict_reconfig_check,
         members_max,
         sync_every: sync_interval(config),
         spool: spool.to_owned(),
         snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
         reads_max: READS_MAX,
         inline: Inline { apply: true, keep: true },
-        urgent_revocations: config.priority_request,
-        renewals_wait: !config.fast_lease_keep_alive,
+        urgent_revocations: config.keyspace.priority_request,
+        renewals_wait: !config.keyspace.fast_lease_keep_alive,
         force_new_cluster: false,
+        distrusts_peers: false,
+        catch_up_bytes_max: 0,
+        upkeep_slowdown: config.storage.upkeep_slowdown,
         revision_raise: None,
-        checks: config.cluster.checks(),
+        checks: config.checks(),
         scratch: None,
-        auto_repair: config.cluster.auto_repair,
+        auto_repair: config.recovery.auto_repair,
     }
 }
 
 fn trim_policy(config: &Config) -> TrimPolicy {
     TrimPolicy {
-        kept_entries_max: config.snapshot_catchup_entries,
+        kept_entries_max: config.raft.snapshot_catchup_entries,
         kept_bytes_max: RETAINED_BYTES_MAX,
-        step_entries: config.snapshot_count.max(1),
+        step_entries: config.raft.snapshot_count.max(1),
         step_bytes: TRIM_STEP_BYTES,
     }
 }
@@ -341,7 +344,7 @@ fn trim_policy(config: &Config) -> TrimPolicy {
 /// also counts, because an embedding application sets the `Config` field directly, without the
 /// flag.
 fn has_custom_catchup_entries(config: &Config) -> bool {
-    config.cluster.sets_catchup_entries || config.snapshot_catchup_entries != RETAINED_ENTRIES
+    config.raft.sets_catchup_entries || config.raft.snapshot_catchup_entries != RETAINED_ENTRIES
 }
 
 /// Returns the largest Raft log size for which the process has enough file descriptors.
@@ -354,14 +357,14 @@ fn log_bytes_within_fd_limit() -> u64 {
 /// only if its engine has synced them.
 fn sync_interval(config: &Config) -> Duration {
     let requested =
-        config.cluster.backend_batch_interval.filter(|_| config.cluster.journal.is_none());
+        config.storage.backend_batch_interval.filter(|_| config.storage.journal.is_none());
     requested.unwrap_or_default().clamp(SYNC_INTERVAL, host::SYNC_GAP_MAX)
 }
 
 /// Returns the minimum lease TTL in seconds: one and a half election timeouts, rounded as in etcd.
 fn ttl_min_s(config: &Config) -> i64 {
-    let ticks = config.election_timeout.as_nanos() / config.heartbeat.as_nanos().max(1);
-    let shortest = config.heartbeat * u32::try_from(3 * ticks / 2).unwrap_or(u32::MAX);
+    let ticks = config.raft.election_timeout.as_nanos() / config.raft.heartbeat.as_nanos().max(1);
+    let shortest = config.raft.heartbeat * u32::try_from(3 * ticks / 2).unwrap_or(u32::MAX);
     let seconds = shortest.as_secs() + u64::from(shortest.subsec_nanos() > 0);
     i64::try_from(seconds).unwrap_or(i64::MAX)
 }
@@ -419,11 +422,11 @@ impl MemberContext {
     /// Runs the second step of [`prepare_engine`](Self::prepare_engine): opens the engine, and
     /// defragments it if configured.
     pub(crate) fn open_engine(&self) -> Result<Arc<dyn Backend>, Fault> {
-        let Shares { engine_cache, memtables, .. } = self.resources.memory.shares();
+        let Shares { engine_cache, memtables, .. } = self.memory.shares();
         let component = &self.chosen.stores.engine;
         let engine = component.open_within(&self.data.engine, engine_cache, memtables)?;
-        if self.config.bootstrap_defrag_bytes > 0 {
-            defragment(&*engine, self.config.bootstrap_defrag_bytes)?;
+        if self.config.storage.bootstrap_defrag_bytes > 0 {
+            defragment(&*engine, self.config.storage.bootstrap_defrag_bytes)?;
         }
         Ok(engine)
     }
@@ -453,7 +456,7 @@ impl MemberContext {
         storage: OpenedStorage,
         peer_io: PeerIo,
         ignores_peers: bool,
-    ) -> Result<(Handle, PeerServices), MemberFailure> {
+    ) -> Result<(MemberHandle, PeerServices), MemberFailure> {
         let OpenedStorage { engine: (backend, space), log, peers, force_new_cluster } = storage;
         let inbox = Arc::new(Inbox::default());
         let (transport, peer_services) =
@@ -461,20 +464,34 @@ impl MemberContext {
         let (consensus, cluster) = (self.chosen.consensus.clone(), log.identity.cluster);
         let consensus: MakeConsensus =
             Box::new(move |now, config, start| consensus.create(now, config, start, cluster));
-        let runtime = Runtime::current();
-        let parts = MemberComponents { log, backend, consensus, transport, inbox, space, runtime };
-        let (base, mut resources) = (self.host_config(), self.resources.clone());
-        resources.distrusts_peers = ignores_peers;
-        let handle = if let Some(journaling_config) = self.journaling_config() {
-            let config = host::Config { trim: JOURNAL_TRIM, ..base };
-            host::start_journaled(parts, config, resources, journaling_config)
+        let journaling = self.journaling_config();
+        let is_synced = journaling.is_none()
+            && self.chosen.stores.log.is_durable()
+            && !self.data.log_site().skips_syncs;
+        let components = MemberComponents {
+            log,
+            backend,
+            consensus,
+            transport,
+            inbox,
+            space,
+            runtime: Runtime::current(),
+            memory: self.memory.clone(),
+            high_water_mark: is_synced.then(|| self.data.high_water_mark()),
+            removal_claims: self.removal_claims.clone(),
+        };
+        let base = host::Config { distrusts_peers: ignores_peers, ..self.host_config() };
+        let handle = if let Some(journaling) = journaling {
+            host::start_journaled(
+                components,
+                host::Config { trim: JOURNAL_TRIM, ..base },
+                journaling,
+            )
         } else {
-            let is_synced =
-                self.chosen.stores.log.is_durable() && !self.data.log_site().skips_syncs;
-            resources.high_water_mark = is_synced.then(|| self.data.high_water_mark());
-            let (scratch, revision_raise) = (Some(self.repair_scratch()), self.revision_raise());
+            let scratch = Some(self.repair_scratch());
+            let revision_raise = self.revision_raise();
             let config = host::Config { force_new_cluster, revision_raise, scratch, ..base };
-            host::start_with(parts, config, peers, resources)
+            host::start(components, config, peers)
         };
         Ok((handle.map_err(MemberFailure::Stopped)?, peer_services))
     }
@@ -482,7 +499,7 @@ impl MemberContext {
     /// Returns how a forced start raises the revision, if it does. A full disk must not prevent a
     /// recovery, so it continues if there is no space for the history.
     fn revision_raise(&self) -> Option<RevisionRaise> {
-        let data_dir = self.config.data_dir.clone();
+        let data_dir = self.config.storage.data_dir.clone();
         let save_history = Arc::new(move |state: &Published| {
             let saved = save_history(&data_dir, state).map_err(|error| Fault::Io {
                 doing: "saving the key history before the forced start compacts it".into(),
@@ -498,16 +515,16 @@ impl MemberContext {
             }
             Ok(())
         });
-        self.config.cluster.force_raises_revision().then_some(RevisionRaise { save_history })
+        self.config.recovery.force_raises_revision().then_some(RevisionRaise { save_history })
     }
 
     fn journaling_config(&self) -> Option<JournalingConfig> {
         let connector = self.chosen.journal.clone()?;
-        let peer_urls = self.config.advertise_peer_urls.to_strings();
+        let peer_urls = self.config.peers.advertise_urls.to_strings();
         let mut journaling_config =
             JournalingConfig::new(Arc::new(move || connector.open()), peer_urls);
         journaling_config.checkpoint_bytes_min =
-            self.config.cluster.journal.as_ref()?.checkpoint_bytes_min;
+            self.config.storage.journal.as_ref()?.checkpoint_bytes_min;
         Some(journaling_config)
     }
 
@@ -529,14 +546,12 @@ impl MemberContext {
         let options = TransportOptions {
             cluster: identity.cluster,
             id: identity.node,
-            urls: config.advertise_peer_urls.to_strings(),
-            frame_bytes_max: FRAME_BYTES_MAX.max(config.request_bytes_max.saturating_mul(2)),
+            urls: config.peers.advertise_urls.to_strings(),
+            frame_bytes_max: FRAME_BYTES_MAX
+                .max(config.clients.request_bytes_max.saturating_mul(2)),
             call_timeout: config.request_timeout(),
             connect_timeout: config.connect_timeout(),
-            snapshot_bytes_per_second: config
-                .cluster
-                .snapshot_rate_limit
-                .unwrap_or(NonZeroU64::MAX),
+            snapshot_bytes_per_second: config.peers.snapshot_rate_limit.unwrap_or(NonZeroU64::MAX),
             local_address: config.local_address(),
         };
         let PeerIo { runtime, sockets } = peer_io;

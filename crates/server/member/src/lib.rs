@@ -53,7 +53,7 @@
 //! | `timelines` | executes the effects of [`lifecycle::timeline_monitor`] |
 //! | `context` | creates the components from the configuration |
 //! | `peer_client`, `security`, `failure` | HTTP requests to peers; TLS; why a member exits |
-//! | `parts` | the available components |
+//! | `parts`, `handle` | the available components; an application's handle |
 
 mod assembly;
 mod autopilot_tasks;
@@ -61,6 +61,7 @@ mod context;
 mod conversion;
 mod entry_point;
 mod failure;
+mod handle;
 mod log;
 mod member;
 mod parts;
@@ -76,9 +77,10 @@ mod timelines;
 pub use self::member::Member;
 pub use assembly::Assembly;
 pub use config::{
-    AutoCompaction, AutopilotConfig, BackupConfig, BadConfig, ClusterConfig, ClusterState,
-    CompactionSteps, Config, DiagnosticsConfig, Error, HttpConfig, JournalConfig, LeaseCheckpoints,
-    RestoreConfig, TracingConfig,
+    AuthConfig, AutoCompaction, AutopilotConfig, BackupConfig, BadConfig, ClientsConfig,
+    ClusterConfig, ClusterState, CompactionSteps, ComponentsConfig, Config, DiagnosticsConfig,
+    Error, HttpConfig, JournalConfig, KeyspaceConfig, LeaseCheckpoints, MonitoringConfig,
+    PeersConfig, RaftConfig, RecoveryConfig, RestoreConfig, StorageConfig, TracingConfig,
 };
 pub use conversion::Conversion;
 pub use datadir::{
@@ -86,7 +88,8 @@ pub use datadir::{
     LogSite, Progress, Step, raise_descriptors_max,
 };
 pub use entry_point::{run, run_of, run_service};
-pub use host::{Handle, UpgradeAction};
+pub use handle::Handle;
+pub use host::UpgradeAction;
 pub use listen::Keepalive;
 pub use parts::{
     Carrier, ConsensusPart, IncomingTunnels, OpeningTunnel, Parts, TransportOptions, TransportPart,

@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use autopilot::{certificates, settings};
 use config::Error;
-use host::Handle;
+use futures_util::future::BoxFuture;
+use host::MemberHandle;
 use lifecycle::{ExitAction, Lifecycle, StopReason};
 use parking_lot::Mutex;
 use pki::MachineDir;
@@ -13,6 +14,7 @@ use tracing::{info, warn};
 
 use crate::context::{CheckedConfig, MemberContext};
 use crate::failure::{MemberExit, MemberFailure};
+use crate::handle::Handle;
 use crate::root_password;
 use crate::serving::{BoundListeners, MemberServers, RoutesFactory, log_lines};
 use crate::start::{self, RunningMember};
@@ -23,6 +25,7 @@ use crate::time_sampler::TimeSampler;
 /// process.
 pub struct Member {
     ctx: Arc<MemberContext>,
+    handle: Handle,
     running: RunningMember,
     servers: MemberServers,
     time_sampler: TimeSampler,
@@ -36,19 +39,22 @@ impl Member {
     /// Starts a member. If the previous start also had `--force-new-cluster`, the flag may be a
     /// leftover, so the member first starts normally. If no other voter responds, this function
     /// starts it a second time, and forces the new cluster.
-    pub(crate) async fn start_checked(
+    pub(crate) fn start_checked(
         checked: CheckedConfig,
         routes: Option<RoutesFactory>,
-    ) -> Result<Self, MemberExit> {
+    ) -> BoxFuture<'static, Result<Self, MemberExit>> {
         // `RoutesFactory` is an `FnOnce`, so a member with custom routes cannot restart in the same
         // process.
         let can_restart = routes.is_none();
-        match Box::pin(Self::start_once(checked.clone(), routes)).await {
-            Err(exit) if exit.next == ExitAction::Force && can_restart => {
-                Box::pin(Self::start_once(checked, None)).await
+        // Without the box, each crate that awaits a start would compile all of it again.
+        Box::pin(async move {
+            match Box::pin(Self::start_once(checked.clone(), routes)).await {
+                Err(exit) if exit.next == ExitAction::Force && can_restart => {
+                    Box::pin(Self::start_once(checked, None)).await
+                }
+                started => started,
             }
-            started => started,
-        }
+        })
     }
 
     async fn start_once(
@@ -57,9 +63,7 @@ impl Member {
     ) -> Result<Self, MemberExit> {
         let (addresses, peer_listeners) = BoundListeners::bind(&checked.config).await?;
         let root_password = root_password::read(&checked.config)?;
-        if let Some(directory) =
-            checked.config.cluster.autopilot.machine_dir.clone().map(MachineDir)
-        {
+        if let Some(directory) = checked.config.autopilot.machine_dir.clone().map(MachineDir) {
             settings::check_files(&directory).map_err(|error| Error::Bootstrap(error.into()))?;
             if let Err(error) = certificates::renew_if_due(&directory, &checked.config).await {
                 warn!("error" = %error, "starting with certificates that are due for renewal");
@@ -99,6 +103,7 @@ impl Member {
         log_lines::serving_clients(&ctx.config, &servers.client_addresses);
         Ok(Self {
             ctx,
+            handle: Handle(running.handle.clone()),
             running,
             servers,
             time_sampler,
@@ -107,10 +112,15 @@ impl Member {
         })
     }
 
-    /// Returns the low-level interface, through which an embedding application can propose
-    /// commands, read and watch keys, and query the member's state.
+    /// Returns the handle through which an application reads keys and the leadership.
     #[must_use]
     pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Returns the interface of the `host` crate, which can change in any release.
+    #[must_use]
+    pub fn host(&self) -> &MemberHandle {
         &self.running.handle
     }
 
@@ -169,9 +179,9 @@ impl Member {
         let log_closing = |message: &str| {
             info!(
                 "name" = config.name,
-                "data-dir" = %config.data_dir.display(),
-                "advertise-peer-urls" = ?config.advertise_peer_urls.to_strings(),
-                "advertise-client-urls" = ?config.advertise_client_urls.to_strings(),
+                "data-dir" = %config.storage.data_dir.display(),
+                "advertise-peer-urls" = ?config.peers.advertise_urls.to_strings(),
+                "advertise-client-urls" = ?config.clients.advertise_urls.to_strings(),
                 "{message}"
             );
         };
@@ -193,8 +203,9 @@ impl Member {
         match running.handle.stopped().await {
             StopReason::Requested => {
                 if ctx.chosen.stores.log.is_durable()
-                    && let Err(error) =
-                        ctx.data.record_clean_stop(running.handle.published().applied.index)
+                    && let Err(error) = ctx
+                        .data
+                        .record_clean_stop(running.handle.cluster().published().applied.index)
                 {
                     warn!("error" = %error, "failed to note the clean stop");
                 }

@@ -117,16 +117,17 @@ impl Parts {
             journal::choose(config).map_err(|why| BadConfig::Part(why.to_string()))?
         {
             return Ok(ChosenParts {
-                stores: stores.choose_for_journal(config.backend.as_deref())?,
+                stores: stores.choose_for_journal(config.components.backend.as_deref())?,
                 transport: self.choose_transport(config)?,
                 consensus: ChosenConsensus::Journaled(factory),
                 journal: None,
             });
         }
-        let stores = stores.choose(config.raft_log.as_deref(), config.backend.as_deref())?;
+        let stores = stores
+            .choose(config.components.raft_log.as_deref(), config.components.backend.as_deref())?;
         let transport = self.choose_transport(config)?;
-        let (name, consensus) = self.consensus.choose(config.consensus.as_deref())?;
-        let members = config.initial_cluster.len();
+        let (name, consensus) = self.consensus.choose(config.components.consensus.as_deref())?;
+        let members = config.cluster.initial_members.len();
         if let Some(max) = consensus.members_max().filter(|max| members > *max) {
             return Err(BadConfig::Part(format!(
                 "--consensus={name} supports a cluster size of at most {max}, but \
@@ -156,7 +157,7 @@ impl Parts {
         if chosen.transport.always_encrypts() {
             config.check_encrypted_peers()?;
         }
-        chosen.transport.check(&config.peer_tls).map_err(BadConfig::Part)?;
+        chosen.transport.check(&config.peers.tls).map_err(BadConfig::Part)?;
         Ok((config, chosen))
     }
 
@@ -164,7 +165,7 @@ impl Parts {
     /// the peer URLs. If no flag sets peer URLs, the default URLs are adapted to the transport
     /// later.
     fn choose_transport(&self, config: &Config) -> Result<Arc<dyn TransportPart>, BadConfig> {
-        let requested = match config.peer_transport.as_deref() {
+        let requested = match config.components.peer_transport.as_deref() {
             Some(requested) => Some(requested),
             None => self.infer_transport(config)?,
         };

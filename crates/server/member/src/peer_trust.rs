@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use host::Handle;
+use host::MemberHandle;
 use state::Member;
 use tracing::warn;
 
@@ -15,7 +15,7 @@ use crate::context::MemberContext;
 use crate::peer_client;
 
 /// Decides each request of the peer TLS settings' [`tls::CloseApproval`].
-pub(crate) async fn approve_closes(ctx: Arc<MemberContext>, handle: Handle) {
+pub(crate) async fn approve_closes(ctx: Arc<MemberContext>, handle: MemberHandle) {
     let mut requests = ctx.security.close_requests.lock().await;
     while let Some(request) = requests.recv().await {
         let is_approved = can_connect_to_quorum(&ctx, &handle).await;
@@ -30,9 +30,9 @@ pub(crate) async fn approve_closes(ctx: Arc<MemberContext>, handle: Handle) {
     }
 }
 
-async fn can_connect_to_quorum(ctx: &MemberContext, handle: &Handle) -> bool {
+async fn can_connect_to_quorum(ctx: &MemberContext, handle: &MemberHandle) -> bool {
     let dialer = &ctx.dialer();
-    let members = handle.peek(|state| Arc::clone(&state.members));
+    let members = handle.cluster().peek(|state| Arc::clone(&state.members));
     let is_reached = async |voter: &Member| {
         let urls = Vec::from_iter(voter.peer_urls.iter().filter_map(|url| url.parse().ok()));
         voter.id == handle.identity().node.0

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::Api;
 use config::{Config, Error};
-use host::Handle;
+use host::MemberHandle;
 use proto::etcdserverpb as pb;
 use services::{Caller, Services, Status};
 use state::auth::ROOT;
@@ -18,15 +18,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Reads the password file, if one is configured, and strips the trailing newline.
 pub(crate) fn read(config: &Config) -> Result<Option<String>, Error> {
-    let password = config.cluster.root_password_file.as_deref().map(pki::read_password).transpose();
+    let password = config.auth.root_password_file.as_deref().map(pki::read_password).transpose();
     password.map_err(|error| Error::Bootstrap(format!("--root-password-file: {error}")))
 }
 
 /// Retries until authentication is enabled, or the member has stopped. Other members may be
 /// enabling it concurrently, so a failed attempt is normal.
-pub(crate) async fn enable_auth(handle: &Handle, api: &Api, password: &str) {
+pub(crate) async fn enable_auth(handle: &MemberHandle, api: &Api, password: &str) {
     let services = api.services_as_root();
-    while !handle.published().auth.is_enabled() {
+    while !handle.keyspace().published().auth.is_enabled() {
         let Err(status) = try_enable_auth(handle, &services, password).await else {
             return info!("enabled authentication with --root-password-file");
         };
@@ -40,12 +40,12 @@ pub(crate) async fn enable_auth(handle: &Handle, api: &Api, password: &str) {
 /// Creates the root user and role if they are missing, sets the password, and enables
 /// authentication.
 async fn try_enable_auth(
-    handle: &Handle,
+    handle: &MemberHandle,
     services: &Services,
     password: &str,
 ) -> Result<(), Status> {
     let (auth, caller, current) =
-        (&services.auth, &Caller::default(), handle.published().auth.clone());
+        (&services.auth, &Caller::default(), handle.keyspace().published().auth.clone());
     let (name, password) = (ROOT.to_owned(), password.to_owned());
     if current.users().any(|user| user == ROOT) {
         auth.user_change_password(

@@ -44,7 +44,7 @@ impl MemberTls {
     /// Checks the configured files, and generates missing self-signed certificates.
     pub(crate) fn open(config: &Config, transport: &dyn TransportPart) -> Result<Self, Error> {
         // Clients and peers have the same cipher suites.
-        let unsupported = config.client_tls.protocol.unsupported_suites();
+        let unsupported = config.clients.tls.protocol.unsupported_suites();
         if !unsupported.is_empty() {
             warn!(
                 "cipher-suites" = ?unsupported,
@@ -52,7 +52,7 @@ impl MemberTls {
             );
         }
         let (approval, close_requests) = tls::CloseApproval::channel();
-        let settings = tls::Settings { close_approval: Some(approval), ..config.peer_tls.clone() };
+        let settings = tls::Settings { close_approval: Some(approval), ..config.peers.tls.clone() };
         let peer_port = PortTls { settings: &settings, ..PortTls::for_peers(config, transport) };
         let (peers, peer_settings) = peer_port.open(config)?;
         if peer_settings.own.is_some() {
@@ -62,13 +62,13 @@ impl MemberTls {
         }
         let client_port = PortTls {
             name: "client",
-            urls: &config.listen_client_urls,
-            settings: &config.client_tls,
-            has_auto_tls: config.client_auto_tls,
+            urls: &config.clients.listen_urls,
+            settings: &config.clients.tls,
+            has_auto_tls: config.clients.auto_tls,
             always_encrypts: false,
         };
         let (clients, settings) = client_port.open(config)?;
-        let metrics = config.listen_metrics_urls.iter().flat_map(Urls::iter).any(Url::is_secure);
+        let metrics = config.monitoring.listen_urls.iter().flat_map(Urls::iter).any(Url::is_secure);
         let metrics = metrics.then(|| Acceptor::new(&settings, &ALPN_PROTOCOLS));
         if let Some(acceptor) = &metrics {
             acceptor.config().map_err(Error::Tls)?;
@@ -106,9 +106,9 @@ impl<'a> PortTls<'a> {
     fn for_peers(config: &'a Config, transport: &dyn TransportPart) -> Self {
         Self {
             name: "peer",
-            urls: &config.listen_peer_urls,
-            settings: &config.peer_tls,
-            has_auto_tls: config.peer_auto_tls,
+            urls: &config.peers.listen_urls,
+            settings: &config.peers.tls,
+            has_auto_tls: config.peers.auto_tls,
             always_encrypts: transport.always_encrypts(),
         }
     }
@@ -156,7 +156,7 @@ impl<'a> PortTls<'a> {
             warn!("ignoring {} auto TLS since certs given", self.name);
             return Ok(self.settings.clone());
         }
-        let directory = config.data_dir.join("fixtures").join(self.name);
+        let directory = config.storage.data_dir.join("fixtures").join(self.name);
         let hosts: Vec<&str> =
             self.urls.iter().filter(|url| !url.is_unix()).map(Url::host).collect();
         let generated = tls::self_made(&directory, &hosts, config.self_signed_cert_validity);

@@ -17,11 +17,12 @@ use autopilot::{enrolment, presence};
 use axum::{Extension, Router};
 use budget::Holder;
 use config::{Config, Error};
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::WaitReason;
 use links::ConnectionSource;
 use listen::{
     BoundAddresses, BoundSockets, ClientInfo, ConnectionThreads, Listeners, Options, PortSharing,
+    RouterFactory,
 };
 use port::ServedRequests;
 use services::{Connection, ConnectionBudget};
@@ -36,6 +37,7 @@ use self::front_ends::ClientPort;
 use self::startup_status::StartupStatus;
 use crate::autopilot_tasks::AutopilotTasks;
 use crate::context::{MemberContext, PeerIo, PeerServices};
+use crate::handle::Handle;
 
 /// Creates an embedder's additional routes from the member's handle.
 pub(crate) type RoutesFactory = Box<dyn FnOnce(&Handle) -> Router + Send>;
@@ -82,20 +84,20 @@ impl BoundListeners {
             let Some(urls) = urls else { return Ok(None) };
             Ok(Some(BoundSockets::bind(urls, port_sharing(config)).await?.listen()?))
         };
-        let (peer_urls, client_urls) = (&config.listen_peer_urls, &config.listen_client_urls);
+        let (peer_urls, client_urls) = (&config.peers.listen_urls, &config.clients.listen_urls);
         info!("listen-peer-urls" = ?peer_urls.to_strings(), "configuring peer listeners");
         let peers = BoundSockets::bind(peer_urls, port_sharing(config)).await?;
         info!("listen-client-urls" = ?client_urls.to_strings(), "configuring client listeners");
         let clients = BoundSockets::bind(client_urls, port_sharing(config)).await?.listen()?;
-        let http = listen(config.http.listen_urls.as_ref()).await?;
-        let metrics = listen(config.listen_metrics_urls.as_ref()).await?;
+        let http = listen(config.clients.http.listen_urls.as_ref()).await?;
+        let metrics = listen(config.monitoring.listen_urls.as_ref()).await?;
         Ok((Self { logins, diagnostics, clients, http, metrics }, peers))
     }
 
     /// Starts accepting connections.
     pub(crate) fn serve(self, ctx: &MemberContext, routes: Option<RoutesFactory>) -> MemberServers {
         let Self { logins, diagnostics, clients, http, metrics } = self;
-        let status = StartupStatus::new(ctx.config.advertise_peer_urls.to_strings());
+        let status = StartupStatus::new(ctx.config.peers.advertise_urls.to_strings());
         let serve = |listeners: Listeners| {
             serve_clients(listeners.with_startup_gate(status.for_clients()), ctx)
         };
@@ -122,7 +124,7 @@ impl MemberServers {
     /// Creates the API of a running member, and starts serving the peer URLs and the metrics URLs.
     pub(crate) fn serve_peers(
         &mut self,
-        (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
+        (handle, autopilot_tasks): (&MemberHandle, &AutopilotTasks),
         (peers, mut peer_services, workers): (BoundSockets, PeerServices, ConnectionThreads),
         ctx: &MemberContext,
     ) -> Result<Api, Error> {
@@ -136,8 +138,9 @@ impl MemberServers {
             &self.diagnostics,
             channels,
         );
-        let port =
-            port.with_router(routes.map_or_else(Router::new, |make_routes| make_routes(handle)));
+        let port = port.with_router(
+            routes.map_or_else(Router::new, |make_routes| make_routes(&Handle(handle.clone()))),
+        );
         let kinds: &[ServedRequests] = match self.clients.len() {
             1 => &[ServedRequests::All],
             _ => &[ServedRequests::Grpc, ServedRequests::Http],
@@ -149,14 +152,14 @@ impl MemberServers {
             .routes
             .merge(api.peer_router())
             .merge(presence::routes(&autopilot_tasks.pilot));
-        let machine_dir = ctx.config.cluster.autopilot.machine_dir.as_ref();
+        let machine_dir = ctx.config.autopilot.machine_dir.as_ref();
         peer_services.enrollment_routes =
             machine_dir.map(|_| enrolment::routes(&autopilot_tasks.pilot));
         self.peer_addresses = peers.addresses();
         self.peers = Some(serve_peers(peers, peer_services, workers, ctx)?);
         if let Some((_, router)) = &self.metrics {
             router.get_or_init(|| api.monitoring_router());
-            for url in ctx.config.listen_metrics_urls.iter().flat_map(Urls::iter) {
+            for url in ctx.config.monitoring.listen_urls.iter().flat_map(Urls::iter) {
                 info!("address" = %url, "serving metrics");
             }
         }
@@ -217,7 +220,7 @@ pub(crate) fn serve_peers(
     let PeerServices { routes: transport_routes, tunnels, enrollment_routes: enrollment } =
         peer_services;
     let (routes, options) = peer_routes(transport_routes, enrollment, ctx.security.peers.clone());
-    let serving = peers.listen()?.with_tunnels(tunnels).serve(
+    let serving = peers.listen()?.with_tunnels(tunnels).serve_routers(
         routes,
         workers,
         options,
@@ -247,7 +250,7 @@ fn serve_clients(
         routes.get().expect("connections wait until it is set").for_connection(connection)
     };
     let (stopping, drain) = (stop.subscribe(), config.request_timeout());
-    let memory = ctx.resources.memory.clone();
+    let memory = ctx.memory.clone();
     // The default memory budget leaves memory unused: at least a third of the budget's size. Idle
     // connections may use most of that spare memory, so that a small container can serve thousands
     // of clients.
@@ -255,13 +258,11 @@ fn serve_clients(
     let listeners = listeners
         .with_memory_budget(memory)
         .with_spare_memory(spare.try_into().unwrap_or(usize::MAX));
-    let serving = listeners.serve_with_holders(
-        service_for,
-        ConnectionThreads::per_core(),
-        options,
-        stopping,
-        drain,
-    );
+    #[cfg(feature = "front-grpc")]
+    let serving = grpc::serve(listeners, Arc::new(service_for), options, stopping, drain);
+    #[cfg(not(feature = "front-grpc"))]
+    let serving =
+        listeners.serve(service_for, ConnectionThreads::per_core(), options, stopping, drain);
     (ServerTask::spawn(stop, serving), service)
 }
 
@@ -269,15 +270,20 @@ fn serve_clients(
 fn serve_metrics(listeners: Listeners, ctx: &MemberContext) -> (ServerTask, Arc<OnceLock<Router>>) {
     let (service, stop) = (Arc::new(OnceLock::<Router>::new()), watch::Sender::new(false));
     let (router, stopping) = (Arc::clone(&service), stop.subscribe());
-    let router = move |_| router.get().expect("connections wait until it is set").clone();
+    let router = Arc::new(move |_| router.get().expect("connections wait until it is set").clone());
     let options = client_options(&ctx.config, ctx.security.metrics.clone());
-    let serving =
-        listeners.serve(router, ConnectionThreads::per_core(), options, stopping, Duration::ZERO);
+    let serving = listeners.serve_routers(
+        router,
+        ConnectionThreads::per_core(),
+        options,
+        stopping,
+        Duration::ZERO,
+    );
     (ServerTask::spawn(stop, serving), service)
 }
 
 fn client_options(config: &Config, acceptor: Option<Acceptor>) -> Options {
-    Options::clients(config.concurrent_streams_max, config.keepalive, acceptor)
+    Options::clients(config.clients.concurrent_streams_max, config.clients.keepalive, acceptor)
 }
 
 impl ServerTask {
@@ -307,7 +313,7 @@ pub(crate) fn peer_routes(
     member_routes: Router,
     enrollment: Option<Router>,
     acceptor: Option<Acceptor>,
-) -> (impl Fn(ClientInfo) -> Router + Clone, Options) {
+) -> (RouterFactory, Options) {
     let acceptor = acceptor.map(|acceptor| match enrollment {
         Some(_) => acceptor.with_guests(enrolment::ENROLMENT_ALPN),
         None => acceptor,
@@ -321,5 +327,5 @@ pub(crate) fn peer_routes(
         };
         member_routes.clone().layer(Extension(source))
     };
-    (routes, Options::peers(acceptor))
+    (Arc::new(routes), Options::peers(acceptor))
 }

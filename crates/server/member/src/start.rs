@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use config::{Config, Error};
 use futures_util::FutureExt;
-use host::{Handle, Incident};
+use host::{Incident, MemberHandle};
 use lifecycle::{Effect, Event, FailureCause, Lifecycle, RunOptions, StartRefusal, StopReason};
 use listen::BoundSockets;
 use parking_lot::Mutex;
@@ -108,7 +108,7 @@ pub(crate) async fn run(
 pub(crate) fn handle_failure(
     lifecycle: &mut Lifecycle,
     ctx: &MemberContext,
-    handle: Option<&Handle>,
+    handle: Option<&MemberHandle>,
     failure: MemberFailure,
 ) -> MemberExit {
     let mut event = Event::Failed(failure.cause());
@@ -274,7 +274,9 @@ impl StartupDriver<'_> {
     fn log_repair(&mut self) -> Event {
         let handle = self.handle();
         let repaired = Incident::Repaired(handle.identity().node);
-        handle.record_incident(&repaired, "its data was lost, outdated or damaged at its start");
+        handle
+            .cluster()
+            .record_incident(&repaired, "its data was lost, outdated or damaged at its start");
         Event::Done
     }
 
@@ -305,7 +307,7 @@ impl StartupDriver<'_> {
         self.running.as_mut().expect("the member runs")
     }
 
-    fn handle(&mut self) -> &Handle {
+    fn handle(&mut self) -> &MemberHandle {
         &self.running().handle
     }
 }

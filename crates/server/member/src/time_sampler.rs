@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datadir::TimesFile;
-use host::Handle;
+use host::MemberHandle;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use recovery::Timeline;
@@ -26,7 +26,7 @@ pub(crate) struct TimeSampler {
 }
 
 struct TimeRecorder {
-    handle: Handle,
+    handle: MemberHandle,
     map: Arc<Mutex<TimeMap>>,
     /// The timeline (cluster history) that the samples belong to.
     timeline: Mutex<Timeline>,
@@ -38,10 +38,10 @@ struct TimeRecorder {
 impl TimeSampler {
     /// Loads the saved map, and starts sampling. The member must have just caught up with its
     /// cluster.
-    pub(crate) fn start(handle: &Handle, ctx: &MemberContext) -> Self {
+    pub(crate) fn start(handle: &MemberHandle, ctx: &MemberContext) -> Self {
         let stores = &ctx.chosen.stores;
         let is_durable = stores.engine.is_durable() || stores.log.is_durable();
-        let file = is_durable.then(|| TimesFile::at(&ctx.config.data_dir));
+        let file = is_durable.then(|| TimesFile::at(&ctx.config.storage.data_dir));
         let saved = file.as_ref().map(TimesFile::load).transpose().unwrap_or_else(|error| {
             warn!("error" = %error, "failed to read the times of earlier revisions");
             None
@@ -107,13 +107,13 @@ impl TimeRecorder {
     }
 
     fn sample(&self, second: i64) -> TimeSample {
-        TimeSample::new(second, self.handle.peek(|state| state.snapshot.revision().0))
+        TimeSample::new(second, self.handle.keyspace().peek(|state| state.snapshot.revision().0))
     }
 
     /// Adds a sample. After a restore or a forced start, drops the samples of revisions that the
     /// new timeline does not share with the old one.
     fn record(&self, sample: TimeSample) {
-        let current = self.handle.peek(|state| Timeline::clone(state.timeline()));
+        let current = self.handle.cluster().peek(|state| Timeline::clone(state.timeline()));
         let (mut timeline, mut map) = (self.timeline.lock(), self.map.lock());
         if current.compare(&timeline).differs() {
             let shared = current.fork_point(&timeline);

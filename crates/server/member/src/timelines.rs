@@ -12,7 +12,7 @@ use config::{Config, Error};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use host::{Handle, RemovalClaims};
+use host::{MemberHandle, RemovalClaims};
 use lifecycle::MemberView;
 use lifecycle::fencing::{RestoreScope, TimelineRecord, TimelineReport};
 use lifecycle::timeline_monitor::{Effect, Event, MonitorObservation, TimelineMonitor};
@@ -27,7 +27,7 @@ use crate::peer_client;
 /// The task that drives a [`TimelineMonitor`], with the resources that its effects need.
 pub(crate) struct MonitorTask {
     pub(crate) ctx: Arc<MemberContext>,
-    pub(crate) handle: Handle,
+    pub(crate) handle: MemberHandle,
     pub(crate) pilot: Pilot,
     pub(crate) removal_claims: Arc<RemovalClaims>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct MonitorTask {
 impl MonitorTask {
     /// Runs the monitor until it stops the member, or until the future is dropped.
     pub(crate) async fn run(self, mut monitor: TimelineMonitor) {
-        let (started_at, mut changes) = (Instant::now(), self.handle.watch_cluster());
+        let (started_at, mut changes) = (Instant::now(), self.handle.cluster().watch_changes());
         let (mut observed_at, mut requests) = (started_at, FuturesUnordered::new());
         let mut event = self.observe();
         loop {
@@ -72,7 +72,13 @@ impl MonitorTask {
     }
 
     fn observe(&self) -> Event {
-        let leader = self.handle.leading().leadership.leader.filter(|_| self.pilot.has_leader());
+        let leader = self
+            .handle
+            .cluster()
+            .leader_status()
+            .leadership
+            .leader
+            .filter(|_| self.pilot.has_leader());
         let (view, machine_urls) = (*member_view(&self.handle), self.pilot.machine_urls());
         Event::Observed(Box::new(MonitorObservation { view, leader, machine_urls }))
     }
@@ -114,12 +120,12 @@ impl MonitorTask {
 }
 
 /// Returns the member's current view of itself and its cluster. `has_joined` is always false.
-pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
-    let mut view = handle.peek(|state| MemberView::of(handle.identity(), state));
-    view.has_leader = handle.leading().leadership.leader.is_some();
+pub(crate) fn member_view(handle: &MemberHandle) -> Box<MemberView> {
+    let mut view = handle.keyspace().peek(|state| MemberView::of(handle.identity(), state));
+    view.has_leader = handle.cluster().leader_status().leadership.leader.is_some();
     let members = view.members.current.keys().copied();
-    view.unconnected = members.filter(|id| handle.connected(*id).is_none()).collect();
-    view.outdated_etcd = handle.etcd_without(ApplyRule::PermissionsInTransactions);
+    view.unconnected = members.filter(|id| handle.cluster().connected_for(*id).is_none()).collect();
+    view.outdated_etcd = handle.cluster().find_etcd_without(ApplyRule::PermissionsInTransactions);
     view.journal_fault = handle.journal_fault().map(|fault| fault.kind);
     view.is_disk_full = handle.is_disk_full();
     Box::new(view)
@@ -128,7 +134,7 @@ pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
 /// Returns which members' peer URLs a restored cluster must use to count as a replacement for this
 /// cluster, rather than as a recovery drill.
 pub(crate) fn restore_scope(config: &Config) -> RestoreScope {
-    match config.cluster.autopilot.machine_dir {
+    match config.autopilot.machine_dir {
         Some(_) => RestoreScope::AllMembers,
         None => RestoreScope::Voters,
     }

@@ -85,7 +85,7 @@ impl Histogram {
     }
 
     /// Records the same duration `times` times.
-    pub fn took_each(&self, duration: Duration, times: u64) {
+    pub fn record_each(&self, duration: Duration, times: u64) {
         self.add(nanoseconds(duration), times);
     }
 
@@ -142,7 +142,7 @@ mod tests {
         for micros in [1, 1_000, 1_001, 2_000, 4_000, 4_001] {
             histogram.took(Duration::from_micros(micros));
         }
-        histogram.took_each(Duration::from_micros(3_000), 2);
+        histogram.record_each(Duration::from_micros(3_000), 2);
         let buckets: Vec<_> = histogram.cumulative().collect();
         assert_eq!(buckets, [(0.001, 2), (0.002, 4), (0.004, 7), (f64::INFINITY, 8)]);
         assert_eq!(histogram.sum(), 0.018_003);

@@ -24,7 +24,7 @@ pub(crate) fn with_leasing(services: Services, prefix: &str) -> (Services, Optio
     let (services, owner) = layers::leasing(services, prefix.as_bytes());
     // Run locks and elections on top of this layer, because the cluster's own services would write
     // owned keys without first revoking the ownership.
-    (concurrency::with_locks_and_elections(services), Some(owner))
+    (concurrency::over(services), Some(owner))
 }
 
 /// Runs leasing sessions, starting a new one after each failure, until `stop` is true.

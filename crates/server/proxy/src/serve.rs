@@ -9,7 +9,7 @@ use client::Client;
 use grpc::Grpc;
 use layers::{Counters, KeyOwner};
 use listen::{BoundSockets, ConnectionThreads, Listeners, Options, PortSharing, for_all_clients};
-use port::{HttpAccessPolicy, Port, not_found};
+use port::{Access, Port, not_found};
 use services::{Connection, Services};
 use tls::Acceptor;
 use tokio::sync::watch;
@@ -83,10 +83,9 @@ async fn prepare(
         counters,
     };
     let monitoring = monitoring.router();
-    let port = Port::new(grpc, HttpAccessPolicy::default())
-        .with_router(monitoring.clone().merge(profiles));
+    let port = Port::new(grpc, Access::default()).with_router(monitoring.clone().merge(profiles));
     // The cluster never sees a client's certificate, so the certificate is no credential here.
-    let service = move |listen::ClientInfo { address, is_secure, .. }| {
+    let service = move |listen::ClientInfo { address, is_secure, .. }, _| {
         let mut connection = Connection::default();
         connection.address = address;
         connection.is_secure = is_secure;
@@ -95,13 +94,8 @@ async fn prepare(
     info!("address" = address, "started gRPC proxy");
 
     Ok(async move {
-        let clients = listeners.serve(
-            service,
-            ConnectionThreads::per_core(),
-            options,
-            stop.clone(),
-            DRAIN_TIMEOUT,
-        );
+        let clients =
+            grpc::serve(listeners, Arc::new(service), options, stop.clone(), DRAIN_TIMEOUT);
         let metrics = serve_metrics(metrics_listener, monitoring, stop.clone());
         let registration = async {
             if let Some(proxies) = &proxies {
@@ -165,7 +159,9 @@ async fn serve_metrics(
     let Some((listeners, options)) = listeners else { return };
     info!("gRPC proxy server metrics URL serving");
     let service = for_all_clients(monitoring.fallback(not_found));
-    listeners.serve(service, ConnectionThreads::per_core(), options, stop, Duration::ZERO).await;
+    listeners
+        .serve_routers(service, ConnectionThreads::per_core(), options, stop, Duration::ZERO)
+        .await;
 }
 
 #[cfg(feature = "profile")]

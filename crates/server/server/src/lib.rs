@@ -9,18 +9,17 @@
 //!
 //! # Where to start
 //!
-//! Read the [`guide`], then [`Config`] and [`Member`].
+//! Read `docs/development/embedding.md`, then [`Config`] and [`Member`].
 
-pub mod guide;
-
-// The items are listed explicitly, because each one is part of the stable API.
 // `member::run_service` is left out, because only the `etcdd` binary uses it.
 pub use member::{
-    Assembly, AutoCompaction, BadConfig, Carrier, Choices, ClusterConfig, ClusterState,
-    CompactionSteps, Config, ConsensusPart, Conversion, Converted, DiagnosticsConfig, EnginePart,
-    Error, Handle, HttpConfig, IncomingTunnels, JournalConfig, JournalConnector, JournalLocation,
-    JournalPart, Keepalive, LeaseCheckpoints, LogPart, LogSite, Member, OpeningTunnel, Parts,
-    Progress, Scheme, Step, TracingConfig, TransportOptions, TransportPart, TransportSite, Tunnel,
-    Url, raise_descriptors_max, run, run_of, tls,
+    Assembly, AuthConfig, AutoCompaction, BadConfig, Carrier, Choices, ClientsConfig,
+    ClusterConfig, ClusterState, CompactionSteps, ComponentsConfig, Config, ConsensusPart,
+    Conversion, Converted, DiagnosticsConfig, EnginePart, Error, Handle, HttpConfig,
+    IncomingTunnels, JournalConfig, JournalConnector, JournalLocation, JournalPart, Keepalive,
+    KeyspaceConfig, LeaseCheckpoints, LogPart, LogSite, Member, MonitoringConfig, OpeningTunnel,
+    Parts, PeersConfig, Progress, RaftConfig, RecoveryConfig, Scheme, Step, StorageConfig,
+    TracingConfig, TransportOptions, TransportPart, TransportSite, Tunnel, Url,
+    raise_descriptors_max, run, run_of, tls,
 };
 pub use profile::ProfiledAllocator;

@@ -24,8 +24,8 @@ use proto::etcdserverpb::{
 };
 use proto::spliced::{RangeResponse, TxnResponse};
 use state::auth::Caller;
-use state::open::{self, ClusterTransition};
-use state::{Command, CommandOp, Level, Members, Refusal, Verdict};
+use state::mixed::{self, ClusterTransition};
+use state::{Command, CommandOp, Level, Members, Outcome, Refusal};
 use units::{Entry, EntryKind, Index};
 
 pub(crate) use access::KeyAccess;
@@ -36,7 +36,7 @@ pub(crate) use users::AuthModel;
 pub(crate) const TTL_MIN_S: i64 = 2;
 
 /// The result of a command.
-pub(crate) type CommandResult = Result<Verdict, Refusal>;
+pub(crate) type CommandResult = Result<Outcome, Refusal>;
 
 /// The readable revisions of a state: the current revision, and the compact revision, below which
 /// reads are rejected.
@@ -211,7 +211,7 @@ impl Model {
             return Err(Refusal::RegistryChanged);
         }
         self.voter_targets.push(next.voters as usize);
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     }
 
     fn raise_level(&mut self, id: u64, version: &str) -> CommandResult {
@@ -222,7 +222,7 @@ impl Model {
         }
         self.level = self.level.max(level);
         self.is_mixed &= self.level == 0;
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     }
 
     fn dispatch(&mut self, index: Index, command: &Command) -> CommandResult {
@@ -230,14 +230,14 @@ impl Model {
             return self.execute_put(request);
         }
         if let Some(request) = &command.txn {
-            return txn::write(self, request).map(Verdict::Txn);
+            return txn::write(self, request).map(Outcome::Txn);
         }
         if let Some(request) = &command.delete_range {
-            return Ok(Verdict::DeleteRange(self.delete_range(request)));
+            return Ok(Outcome::DeleteRange(self.delete_range(request)));
         }
         if let Some(request) = &command.compaction {
             self.keyspace.compact(request.revision)?;
-            return Ok(Verdict::Compact(CompactionResponse { header: self.header() }));
+            return Ok(Outcome::Compact(CompactionResponse { header: self.header() }));
         }
         if let Some(request) = &command.lease_grant {
             if self.leases.contains_key(&request.id) {
@@ -249,14 +249,14 @@ impl Model {
             self.leases.insert(request.id, lease);
             let (header, id) = (self.header(), request.id);
             let granted = LeaseGrantResponse { header, id, ttl: ttl_s, ..Default::default() };
-            return Ok(Verdict::LeaseGrant(granted));
+            return Ok(Outcome::LeaseGrant(granted));
         }
         if let Some(request) = &command.lease_revoke {
             let lease = self.leases.remove(&request.id).ok_or(Refusal::LeaseNotFound)?;
             for key in lease.keys {
                 self.keyspace.delete(&key);
             }
-            return Ok(Verdict::LeaseRevoke(LeaseRevokeResponse { header: self.header() }));
+            return Ok(Outcome::LeaseRevoke(LeaseRevokeResponse { header: self.header() }));
         }
         if let Some(request) = &command.lease_checkpoint {
             // A command with an ID was proposed in an etcdd-only cluster, and has no effect in a
@@ -267,27 +267,27 @@ impl Model {
                     lease.checkpoints.push((index, one.remaining_ttl));
                 }
             }
-            return Ok(Verdict::Done);
+            return Ok(Outcome::Done);
         }
         if let Some(request) = &command.cluster_version_set {
             return self.raise_level(command.id, &request.ver);
         }
-        if let Some(transition) = open::transition(command) {
+        if let Some(transition) = mixed::transition(command) {
             return self.migrate(index, command, transition);
         }
         if let Some(request) = &command.alarm {
-            return Ok(Verdict::Alarm(self.alarm(request)));
+            return Ok(Outcome::Alarm(self.alarm(request)));
         }
         if command.cluster_member_attr_set.is_some()
             || command.downgrade_info_set.is_some() && self.level >= 3
         {
-            return Ok(Verdict::Done);
+            return Ok(Outcome::Done);
         }
         if command.downgrade_info_set.is_some() {
             return Err(Refusal::Unsupported);
         }
         match command.downgrade_version_test {
-            Some(_) if self.level >= 1 => Ok(Verdict::Done),
+            Some(_) if self.level >= 1 => Ok(Outcome::Done),
             // All other commands are auth commands.
             None if self.supports_auth() => self.execute_auth(index, command),
             _ => Err(Refusal::Unsupported),
@@ -322,7 +322,7 @@ impl Model {
                 lease.checkpoints.push((index, 0));
             }
         }
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     }
 
     /// Executes an alarm request. Members have no quota, so CORRUPT is the only alarm.
@@ -352,7 +352,7 @@ impl Model {
     fn execute_put(&mut self, request: &PutRequest) -> CommandResult {
         self.check_lease(request)?;
         self.check_key_exists(request)?;
-        Ok(Verdict::Put(self.put(request)))
+        Ok(Outcome::Put(self.put(request)))
     }
 
     fn check_lease(&self, request: &PutRequest) -> Result<(), Refusal> {

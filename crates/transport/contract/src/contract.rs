@@ -11,7 +11,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use units::NodeId;
 
-use crate::mixed_cluster::{PeerProgram, Standing};
+use crate::mixed_cluster::{MixedStatus, PeerProgram};
 
 /// Sends frames, RPCs and snapshots to other members. One instance is shared by all sending
 /// threads.
@@ -75,7 +75,7 @@ pub trait Transport: Send + Sync {
     /// Sets this member's mixed-cluster status. Called before the first
     /// [`set_peers`](Self::set_peers), and after every change. The transport uses etcd's protocol
     /// only while the cluster is mixed.
-    fn set_standing(&self, _standing: Standing) {}
+    fn set_standing(&self, _standing: MixedStatus) {}
 
     /// Returns the implementation and version that a peer last reported, or `None` if that is
     /// unknown or the cluster is etcdd-only. A snapshot for a peer that runs etcd must be in

@@ -48,4 +48,4 @@ pub use contract::{
     CallError, CallTicket, Lane, Peer, Responder, Sink, Source, Traffic, Transport,
     UnreadableSnapshot,
 };
-pub use mixed_cluster::{ETCD_SNAPSHOT, PeerProgram, Standing};
+pub use mixed_cluster::{ETCD_SNAPSHOT, MixedStatus, PeerProgram};

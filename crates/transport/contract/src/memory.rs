@@ -6,7 +6,6 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
-use core::panic::AssertUnwindSafe;
 use core::time::Duration;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -31,7 +30,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// An in-process network. Clones share the same members and injected faults.
 #[derive(Clone, Default)]
 pub struct Network {
-    state: Arc<AssertUnwindSafe<Mutex<NetworkState>>>,
+    state: Arc<Mutex<NetworkState>>,
 }
 
 /// The transport of one member. Dropping it removes the member from the network.
@@ -134,7 +133,7 @@ impl Network {
     }
 
     /// Heals all partitions, and stops dropping frames.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         let mut state = self.lock();
         state.blocked_routes.clear();
         state.frames_to_drop.clear();

@@ -15,10 +15,10 @@ pub const ETCD_SNAPSHOT: &[u8] = b"\0etcd";
 /// describes an etcdd-only cluster at command level 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Standing {
+pub struct MixedStatus {
     /// In a mixed cluster, the `[major, minor, patch]` version that the member reports to etcd.
     /// `None` in an etcdd-only cluster.
-    pub open_at: Option<[u16; 3]>,
+    pub mixed_version: Option<[u16; 3]>,
     /// The command level that the member has applied. This cluster-wide version number determines
     /// which commands may appear in the Raft log.
     pub level: u16,
@@ -29,7 +29,7 @@ pub struct Standing {
     pub floor: Index,
 }
 
-impl Standing {
+impl MixedStatus {
     /// Returns whether a member with this status is compatible with a mixed cluster, so that log
     /// entries may be exchanged with it.
     ///
@@ -37,8 +37,8 @@ impl Standing {
     /// `can_reopen` is set, because it then became etcdd-only by applying an entry of the shared
     /// log. Any other member would apply etcd's entries differently from the rest of the cluster.
     #[must_use]
-    pub fn suits_open_cluster(self) -> bool {
-        self.open_at.is_some() || self.can_reopen
+    pub fn suits_mixed_cluster(self) -> bool {
+        self.mixed_version.is_some() || self.can_reopen
     }
 }
 
@@ -49,22 +49,22 @@ pub enum PeerProgram {
     /// etcd, with its `[major, minor, patch]` version.
     Etcd([u16; 3]),
     /// An etcdd release that supports mixed clusters, with the peer's status.
-    Etcdd(Standing),
+    Etcdd(MixedStatus),
     /// An etcdd release or build without support for mixed clusters.
-    EtcddWithoutOpenClusters,
+    EtcddWithoutMixedMode,
 }
 
 impl fmt::Display for PeerProgram {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Etcd([major, minor, patch]) => write!(f, "etcd {major}.{minor}.{patch}"),
-            Self::Etcdd(Standing { open_at: Some([major, minor, _]), .. }) => {
+            Self::Etcdd(MixedStatus { mixed_version: Some([major, minor, _]), .. }) => {
                 write!(f, "etcdd in a cluster that is open for etcd {major}.{minor}")
             }
-            Self::Etcdd(Standing { level, .. }) => {
+            Self::Etcdd(MixedStatus { level, .. }) => {
                 write!(f, "etcdd in a closed cluster with command level {level}")
             }
-            Self::EtcddWithoutOpenClusters => f.write_str("an etcdd that cannot run beside etcd"),
+            Self::EtcddWithoutMixedMode => f.write_str("an etcdd that cannot run beside etcd"),
         }
     }
 }

@@ -126,11 +126,6 @@ enum CallBehavior {
     NeverRespond(Vec<Box<dyn Responder>>),
 }
 
-// These auto traits are part of the released API, but the `parking_lot` locks inside do not
-// implement them.
-impl core::panic::RefUnwindSafe for Recorder {}
-impl core::panic::UnwindSafe for Recorder {}
-
 impl Recorder {
     /// Creates an empty recorder that echoes every RPC request.
     #[must_use]

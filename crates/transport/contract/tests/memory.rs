@@ -53,7 +53,7 @@ fn injected_faults_take_effect() {
 
     network.cut(one, two);
     assert_eq!(sender.connected(two), None);
-    network.mend();
+    network.heal();
     assert!(sender.connected(two).is_some());
 
     network.report_down(one, two);

@@ -14,7 +14,9 @@ use links::{Options, TrafficMeters};
 use tls::Settings;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use transport::{CallTicket, Lane, Peer, PeerProgram, Sink, Source, Standing, Traffic, Transport};
+use transport::{
+    CallTicket, Lane, MixedStatus, Peer, PeerProgram, Sink, Source, Traffic, Transport,
+};
 use units::NodeId;
 
 use crate::link::{EtcdDialer, EtcdLink, EtcdLocal, EtcdPeers, EtcdRouting};
@@ -104,7 +106,8 @@ impl EtcdTransport {
     pub(crate) fn probe_headers(&self) -> Option<HeaderMap> {
         let local = self.peers.local();
         let status = local.dialer.status()?;
-        let request = wire::add_hello_headers(Request::builder(), &local.options, status.open_at?);
+        let request =
+            wire::add_hello_headers(Request::builder(), &local.options, status.mixed_version?);
         request.header(wire::STATUS_HEADER, wire::encode_status(status)).headers_ref().cloned()
     }
 }
@@ -171,7 +174,7 @@ impl Transport for EtcdTransport {
         true
     }
 
-    fn set_standing(&self, status: Standing) {
+    fn set_standing(&self, status: MixedStatus) {
         self.routing().send_modify(|routing| routing.status = Some(status));
     }
 

@@ -38,7 +38,7 @@
 //!
 //! - In an etcdd-only cluster, nothing is sent or accepted in etcd's protocol.
 //! - A message that would crash etcd is never sent. Neither is an append that starts below
-//!   [`Standing::floor`](transport::Standing::floor).
+//!   [`MixedStatus::floor`](transport::MixedStatus::floor).
 //! - Only version 1 frames, which contain a plain `raftpb.Message`, are sent. An etcdd leader
 //!   advertises that it also accepts proposals in version 2 frames. That flag is cleared in
 //!   received messages, so that no follower tries to send such a frame in etcd's protocol.

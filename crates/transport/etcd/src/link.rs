@@ -17,7 +17,7 @@ use links::LinkError;
 use parking_lot::Mutex;
 use tls::Connector;
 use tokio::sync::{Semaphore, mpsc, watch};
-use transport::Standing;
+use transport::MixedStatus;
 use units::NodeId;
 
 use crate::connection::{Http1Connection, HttpReply};
@@ -52,13 +52,13 @@ impl links::Dialer for EtcdDialer {
 
 impl EtcdDialer {
     /// Returns this member's mixed-cluster status, or `None` until the member has started.
-    pub(crate) fn status(&self) -> Option<Standing> {
+    pub(crate) fn status(&self) -> Option<MixedStatus> {
         self.routing.borrow().status
     }
 
     /// Returns the version that this member reports to etcd, or `None` unless the cluster is mixed.
     pub(crate) fn mixed_version(&self) -> Option<[u16; 3]> {
-        self.status()?.open_at
+        self.status()?.mixed_version
     }
 
     /// Waits until the routing state satisfies the condition.
@@ -72,7 +72,7 @@ impl EtcdDialer {
 /// The state that determines which peers are reached with etcd's protocol.
 #[derive(Default)]
 pub(crate) struct EtcdRouting {
-    pub(crate) status: Option<Standing>,
+    pub(crate) status: Option<MixedStatus>,
     /// All peers, whether they run etcd or etcdd.
     pub(crate) peers: BTreeSet<NodeId>,
     /// The peers that run etcd.
@@ -83,7 +83,7 @@ pub(crate) struct EtcdRouting {
 
 impl EtcdRouting {
     pub(crate) fn is_mixed(&self) -> bool {
-        self.status.is_some_and(|status| status.open_at.is_some())
+        self.status.is_some_and(|status| status.mixed_version.is_some())
     }
 
     /// Returns whether this member should open and read the streams of the member `id`.

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use transport::{
-    CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Sink, Source, Standing, Traffic,
-    Transport,
+    CallError, CallTicket, ETCD_SNAPSHOT, Lane, MixedStatus, Peer, PeerProgram, Sink, Source,
+    Traffic, Transport,
 };
 use units::NodeId;
 
@@ -43,7 +43,7 @@ pub struct MixedTransport {
 /// The status and peer list that the member has set, and the probe tasks derived from them.
 #[derive(Default)]
 struct MixedState {
-    status: Standing,
+    status: MixedStatus,
     peers: Vec<Peer>,
     /// The probe task of each peer. Empty in an etcdd-only cluster.
     probes: BTreeMap<NodeId, JoinSet<()>>,
@@ -86,7 +86,7 @@ impl MixedTransport {
         let MixedState { status, peers, probes } = state;
         let routes = &self.transports.routes;
         let (mut table, mut new_routes) = (BTreeMap::new(), Vec::new());
-        for peer in peers.iter().filter(|_| status.open_at.is_some()) {
+        for peer in peers.iter().filter(|_| status.mixed_version.is_some()) {
             let route = match routes.get(peer.id) {
                 Some(route) if route.peer == *peer => route,
                 previous => {
@@ -102,7 +102,7 @@ impl MixedTransport {
             table.insert(peer.id, route);
         }
         probes.retain(|id, _| table.contains_key(id));
-        routes.replace(status.open_at.is_some().then_some(table));
+        routes.replace(status.mixed_version.is_some().then_some(table));
         self.transports.publish_etcd_peers();
         for route in new_routes {
             let (id, mut task) = (route.peer.id, JoinSet::new());
@@ -188,11 +188,11 @@ impl Transport for MixedTransport {
         true
     }
 
-    fn set_standing(&self, status: Standing) {
+    fn set_standing(&self, status: MixedStatus) {
         let mut state = self.state.lock();
         let previous = std::mem::replace(&mut state.status, status);
         self.transports.etcd.set_standing(status);
-        if previous.open_at.is_some() == status.open_at.is_some() {
+        if previous.mixed_version.is_some() == status.mixed_version.is_some() {
             return;
         }
         // `can_reopen` implies that all members run an etcdd release that supports mixed clusters.

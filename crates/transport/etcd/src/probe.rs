@@ -156,7 +156,7 @@ async fn identify(
             let reply = fetch(&mut connection, PROBING_PATH).await?;
             match reply.status {
                 StatusCode::OK => PeerProgram::Etcd(versions.server),
-                StatusCode::NOT_FOUND => PeerProgram::EtcddWithoutOpenClusters,
+                StatusCode::NOT_FOUND => PeerProgram::EtcddWithoutMixedMode,
                 _ => return Err(unexpected_response(PROBING_PATH, &reply)),
             }
         }

@@ -103,7 +103,7 @@ impl EtcdEndpoints {
         let Some(status) = self.peers.local().dialer.status() else {
             return Err(HttpRejection::not_found());
         };
-        status.open_at.ok_or_else(|| {
+        status.mixed_version.ok_or_else(|| {
             self.log_rejected_caller(headers);
             HttpRejection::not_found()
         })
@@ -113,7 +113,7 @@ impl EtcdEndpoints {
     /// must still learn that, or the members that a forced start has removed keep serving.
     fn version_of_removed_caller(&self, headers: &HeaderMap) -> Option<[u16; 3]> {
         let local = self.peers.local();
-        local.dialer.status().filter(|status| status.open_at.is_none())?;
+        local.dialer.status().filter(|status| status.mixed_version.is_none())?;
         let caller = wire::parse_hello(headers, local.options.id)?;
         let is_removed = caller.cluster == local.options.cluster
             && matches!(self.peers.admit(&caller), Err(HelloRejection::Removed));

@@ -1,5 +1,5 @@
 //! The HTTP paths and headers of etcd's peer protocol, and the JSON bodies that report a member's
-//! version and mixed-cluster status ([`Standing`]). The *hello* headers are those that identify the
+//! version and mixed-cluster status ([`MixedStatus`]). The *hello* headers are those that identify the
 //! sender of a request.
 
 use axum::http::HeaderMap;
@@ -7,7 +7,7 @@ use axum::http::request::Builder;
 use links::{Options, PeerHello};
 use serde_json::{Value, json};
 use state::Version;
-use transport::Standing;
+use transport::MixedStatus;
 use units::{ClusterId, Index, NodeId};
 use urls::Url;
 
@@ -116,9 +116,9 @@ pub(crate) fn parse_versions(body: &[u8]) -> Option<ReportedVersions> {
     Some(ReportedVersions { server: version("etcdserver")?, cluster })
 }
 
-pub(crate) fn encode_status(status: Standing) -> String {
+pub(crate) fn encode_status(status: MixedStatus) -> String {
     let body = json!({
-        "open_at": status.open_at,
+        "open_at": status.mixed_version,
         "level": status.level,
         "can_reopen": status.can_reopen,
         "floor": status.floor.0,
@@ -127,10 +127,10 @@ pub(crate) fn encode_status(status: Standing) -> String {
 }
 
 /// Decodes a status. Unknown fields are ignored, so that later releases can add more.
-pub(crate) fn decode_status(body: &[u8]) -> Option<Standing> {
+pub(crate) fn decode_status(body: &[u8]) -> Option<MixedStatus> {
     let body: Value = serde_json::from_slice(body).ok()?;
-    let mut status = Standing::default();
-    status.open_at = serde_json::from_value(body.get("open_at")?.clone()).ok()?;
+    let mut status = MixedStatus::default();
+    status.mixed_version = serde_json::from_value(body.get("open_at")?.clone()).ok()?;
     status.level = u16::try_from(body.get("level")?.as_u64()?).ok()?;
     status.can_reopen = body.get("can_reopen")?.as_bool()?;
     status.floor = Index(body.get("floor")?.as_u64()?);
@@ -156,10 +156,10 @@ mod tests {
 
     #[test]
     fn the_mixed_cluster_status_round_trips() {
-        let mut mixed = Standing::default();
-        mixed.open_at = Some([3, 5, 0]);
+        let mut mixed = MixedStatus::default();
+        mixed.mixed_version = Some([3, 5, 0]);
         mixed.floor = Index(u64::MAX);
-        let mut etcdd_only = Standing::default();
+        let mut etcdd_only = MixedStatus::default();
         etcdd_only.level = 7;
         etcdd_only.can_reopen = true;
         for status in [mixed, etcdd_only] {
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn corrupted_json_bodies_cause_no_panic() {
         let mut random = fastrand::Rng::with_seed(1);
-        let status = encode_status(Standing::default());
+        let status = encode_status(MixedStatus::default());
         for body in [status.as_str(), r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#] {
             for _ in 0..2000 {
                 let mut body = body.as_bytes().to_vec();

@@ -11,7 +11,7 @@ const ALERTS: std::ops::Range<u64> = 0x100..0x200;
 pub(crate) fn describe_error(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
-            Some(alert) => tls::in_words(&Error::AlertReceived(alert)),
+            Some(alert) => tls::describe_error(&Error::AlertReceived(alert)),
             None if close.reason.is_empty() => error.to_string(),
             None => String::from_utf8_lossy(&close.reason).into_owned(),
         },

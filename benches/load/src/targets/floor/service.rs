@@ -14,7 +14,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
-use listen::{BoundSockets, ConnectionThreads, Keepalive, Options, PortSharing, for_all_clients};
+use listen::{BoundSockets, ConnectionThreads, Keepalive, Options, PortSharing};
 use proto::etcdserverpb::response_op::Response::ResponsePut;
 use proto::etcdserverpb::{PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse};
 use proto::mvccpb::KeyValue;
@@ -39,7 +39,8 @@ const UNAVAILABLE: &str = "14";
 
 /// Serves clients on a free port, and passes the address to `report`. Returns only on an error.
 pub(super) fn serve(replica: FloorMember, report: impl FnOnce(SocketAddr)) -> io::Result<()> {
-    let service = for_all_clients(FloorService(Arc::new(Methods::new(replica))));
+    let floor = FloorService(Arc::new(Methods::new(replica)));
+    let service = move |_, _| floor.clone();
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         let urls = Urls::parse_list("http://127.0.0.1:0").expect("the URL is valid");
         let bound = BoundSockets::bind(&urls, PortSharing::Exclusive).await;

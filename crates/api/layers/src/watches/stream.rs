@@ -20,7 +20,7 @@ use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt};
 use proto::etcdserverpb::{ResponseHeader, WatchRequest};
 use proto::spliced::WatchResponse;
 use services::refusal::{DUPLICATE_ID, NO_WATCHER};
-use services::{Caller, Messages, Status, WatchPiece};
+use services::{Caller, Messages, Status, WatchChunk};
 use tokio::time::{Sleep, sleep};
 use tracing::debug;
 
@@ -228,7 +228,7 @@ impl ClientWatchStream {
 }
 
 impl Stream for ClientWatchStream {
-    type Item = Result<WatchPiece, Status>;
+    type Item = Result<WatchChunk, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();

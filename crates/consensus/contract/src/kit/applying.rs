@@ -44,7 +44,7 @@ impl ApplyProgress {
     }
 
     /// Returns the index of the last entry that was delivered to the state machine.
-    pub fn handed(&self) -> Index {
+    pub fn delivered(&self) -> Index {
         self.delivered
     }
 

@@ -198,7 +198,7 @@ impl Log {
     /// Checks that entries read from disk are still valid, because the log may have changed during
     /// the read. Returns the longest prefix of `entries` that starts at `first`, has no gaps, and
     /// contains no entry that has been trimmed or replaced.
-    pub fn genuine<'a>(&self, first: Index, entries: &'a [Entry]) -> &'a [Entry] {
+    pub fn still_valid<'a>(&self, first: Index, entries: &'a [Entry]) -> &'a [Entry] {
         let is_current = |(offset, entry): &(usize, &Entry)| {
             entry.index.0 == first.0 + *offset as u64 && self.term(entry.index) == Some(entry.term)
         };

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use state::{Member, Version};
-use transport::{PeerProgram, Standing};
+use transport::{MixedStatus, PeerProgram};
 use units::NodeId;
 
 use super::{
@@ -31,13 +31,13 @@ fn etcd(minor: u16, patch: u16) -> ProbeOutcome {
 /// Returns the outcome for an etcdd peer at the given command level. With a version, its cluster is
 /// mixed; without one, it is etcdd-only.
 fn etcdd(mixed_version: Option<[u16; 3]>, level: u16) -> ProbeOutcome {
-    let mut status = Standing::default();
-    (status.open_at, status.level, status.can_reopen) = (mixed_version, level, level >= 7);
+    let mut status = MixedStatus::default();
+    (status.mixed_version, status.level, status.can_reopen) = (mixed_version, level, level >= 7);
     ProbeOutcome::Runs(PeerProgram::Etcdd(status), Some([3, 7, 0]))
 }
 
 fn etcdd_without_mixed_mode() -> ProbeOutcome {
-    ProbeOutcome::Runs(PeerProgram::EtcddWithoutOpenClusters, Some([3, 7, 0]))
+    ProbeOutcome::Runs(PeerProgram::EtcddWithoutMixedMode, Some([3, 7, 0]))
 }
 
 fn absent() -> ProbeOutcome {

@@ -55,7 +55,7 @@ impl Lifecycle {
             }
             FailureCause::Stopped(StopReason::Removed) => (None, ExitAction::Succeed),
             FailureCause::Stopped(StopReason::JournalLoss(_)) => (None, ExitAction::SyncAndFail),
-            FailureCause::Stopped(StopReason::LeftOpen) if flags.can_repair() => {
+            FailureCause::Stopped(StopReason::PeersAreEtcddOnly) if flags.can_repair() => {
                 (Some(RepairMarker::PeersAreEtcddOnly), ExitAction::Repair)
             }
             // A freshly restored member gets no marker, because a repair would undo the restore. The

@@ -217,7 +217,7 @@ fn only_a_repairable_failure_leaves_a_repair_marker() {
         (stopped(wiped), plain, Some(RepairMarker::Outdated), ExitAction::Fail),
         (stopped(foreign), repairing, None, ExitAction::Fail),
         (
-            stopped(StopReason::LeftOpen),
+            stopped(StopReason::PeersAreEtcddOnly),
             plain,
             Some(RepairMarker::PeersAreEtcddOnly),
             ExitAction::Repair,

@@ -53,7 +53,7 @@ impl HashCache {
         requested: Revision,
     ) -> Result<Option<Hash>, Fault> {
         let revision = match reader.resolve(requested) {
-            Ok(revision) if requested.0 >= 0 && reader.keeps_any(revision)? => revision,
+            Ok(revision) if requested.0 >= 0 && reader.retains_any_key(revision)? => revision,
             _ => return Ok(None),
         };
         // Take the state out, so that a fault or an early return leaves the cache empty.

@@ -82,7 +82,7 @@ fn a_counter_does_not_read_the_keys_of_a_page_again() {
     let (reader, keys) = (snapshot.reader(), Interval::all().from(numbered_key(2).into()));
     for (page_keys, heads) in [(0, 6), (4, 2), (10, 0)] {
         let mut counter = reader.counter(&keys, Revision(2)).expect("the range spans blocks");
-        (2..2 + page_keys).for_each(|index| counter.meet(numbered_key(index).as_bytes()));
+        (2..2 + page_keys).for_each(|index| counter.add_key(numbered_key(index).as_bytes()));
         assert_eq!(reader.count_on(&keys, &counter), Ok(198));
         assert_eq!(counting.take_counts(), (heads, 0), "after {page_keys} keys");
     }

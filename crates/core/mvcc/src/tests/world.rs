@@ -193,7 +193,7 @@ impl World {
         let reader = self.snapshot.reader();
         let mut counter = reader.counter(keys, Revision(at))?;
         for kv in self.scan_some(keys, at, Direction::Ascending, read) {
-            counter.meet(&kv.key);
+            counter.add_key(&kv.key);
         }
         Some(reader.count_on(keys, &counter).expect("no faults"))
     }

@@ -1,10 +1,10 @@
 //! Applies a single command: checks alarms, permissions and the storage quota, and then dispatches
-//! on the operation. The inner result is the command's [`Verdict`] (its response), or a [`Refusal`]
+//! on the operation. The inner result is the command's [`Outcome`] (its response), or a [`Refusal`]
 //! that every member returns alike. The outer error stops the member.
 //!
 //! A command [`Level`] is the set of commands and rules that a cluster has enabled. A command is
 //! refused until the cluster has reached the level that introduced it. A *mixed* cluster, which
-//! etcd can join, stays at the first level, and has an `open_version`: the etcd version that it
+//! etcd can join, stays at the first level, and has an `mixed_version`: the etcd version that it
 //! accepts. An etcdd-only cluster can be *reopened*, which makes it mixed again and resets its
 //! level.
 //!
@@ -32,6 +32,7 @@ use crate::codec::entry::{introduced_at, target_level};
 use crate::codec::operation::{CommandOp, Encoded};
 use crate::halt::Halt;
 use crate::level::{CommonVersion, ETCDD_ONLY_ID, Level, Version};
+use crate::outcome::Outcome;
 use crate::permit::{self, PermissionRules};
 use crate::queries::response::ResponseCollector;
 use crate::records::alarm::{self, Alarms};
@@ -40,8 +41,9 @@ use crate::records::members::apply_attributes;
 use crate::records::quota::{self, StorageQuota, cost, txn_cost};
 use crate::records::{backups, downgrade, registry, timeline};
 use crate::refusal::{Refusal, header};
-use crate::tables::{CLUSTER, CLUSTER_VERSION, FLOOR, OPEN, TIMELINE, V2_INDEX, encode_position};
-use crate::verdict::Verdict;
+use crate::tables::{
+    CLUSTER, CLUSTER_VERSION, FLOOR, MIXED_VERSION, TIMELINE, V2_INDEX, encode_position,
+};
 
 impl ApplyContext<'_> {
     /// Applies one command, and counts it for metrics. `data` is the payload of its log entry.
@@ -49,7 +51,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         data: &[u8],
-    ) -> Result<Result<Verdict, Refusal>, Halt> {
+    ) -> Result<Result<Outcome, Refusal>, Halt> {
         let operations_before = self.batch.operations();
         let result = if self.level == Level::FIRST {
             self.apply_as_etcd(command, data)?
@@ -68,7 +70,7 @@ impl ApplyContext<'_> {
         );
         match self.collector {
             ResponseCollector::Collecting(bytes) => self.response_bytes += bytes,
-            ResponseCollector::TooLarge => return Ok(result.map(|_| Verdict::Done)),
+            ResponseCollector::TooLarge => return Ok(result.map(|_| Outcome::Done)),
             ResponseCollector::NotAwaited => {}
         }
         Ok(result)
@@ -79,7 +81,7 @@ impl ApplyContext<'_> {
     pub(crate) fn check_and_execute(
         &mut self,
         command: &Command,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         let operation = CommandOp::of(command);
         if let CommandOp::V2(write) = operation {
             return self.apply_v2(command, write);
@@ -93,7 +95,7 @@ impl ApplyContext<'_> {
         if self.auth.is_enabled()
             && let Err(refusal) = permit::command(
                 &self.auth,
-                PermissionRules::of(self.level, self.open_version),
+                PermissionRules::of(self.level, self.mixed_version),
                 command,
                 self.batch.tables(),
                 self.lease_writers,
@@ -127,54 +129,54 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         operation: CommandOp<'_>,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         Ok(match operation {
             CommandOp::Put(request) => self.checked_put(request)?,
             CommandOp::Txn(request) => self.apply_txn(request)?,
             CommandOp::DeleteRange(request) => {
-                Ok(Verdict::DeleteRange(self.delete_range(request, &|| command.clone())?))
+                Ok(Outcome::DeleteRange(self.delete_range(request, &|| command.clone())?))
             }
             CommandOp::Range(request) => {
                 self.batch.note_range();
-                self.collector.range(&self.batch.reader(), request)?.map(Verdict::Range)
+                self.collector.range(&self.batch.reader(), request)?.map(Outcome::Range)
             }
             CommandOp::Alarm(request) => {
                 self.record_corruption(request)?;
                 self.apply_alarm(request)
             }
             CommandOp::ChangeUsers(change) => self.apply_user_change(command, change),
-            CommandOp::LogIn(request) => self.log_in(request).map(Verdict::Authenticate),
+            CommandOp::LogIn(request) => self.log_in(request).map(Outcome::Authenticate),
             CommandOp::Checkpoint(request) => {
                 self.checkpoint(command.id, request);
-                Ok(Verdict::Done)
+                Ok(Outcome::Done)
             }
             CommandOp::Compact(request) => {
-                self.compact(Revision(request.revision)).map(Verdict::Compact)
+                self.compact(Revision(request.revision)).map(Outcome::Compact)
             }
-            CommandOp::Grant(request) => self.grant(request).map(Verdict::LeaseGrant),
+            CommandOp::Grant(request) => self.grant(request).map(Outcome::LeaseGrant),
             CommandOp::RecordOrigin(version, request) => {
                 self.store_origin(version);
                 self.apply_alarm(request)
             }
-            CommandOp::Revoke(request) => self.revoke(request)?.map(Verdict::LeaseRevoke),
+            CommandOp::Revoke(request) => self.revoke(request)?.map(Outcome::LeaseRevoke),
             CommandOp::SetAttributes(request) => {
                 let empty_attributes = Attributes::default();
                 let attributes = request.member_attributes.as_ref().unwrap_or(&empty_attributes);
                 let tables = self.batch.tables_mut();
                 apply_attributes(request.member_id, attributes, &mut self.members, tables);
-                Ok(Verdict::Done)
+                Ok(Outcome::Done)
             }
             CommandOp::SetDowngrade(request) => downgrade::apply(request, self.batch.tables_mut())
                 .map(|target| {
                     self.downgrade = target;
-                    Verdict::Done
+                    Outcome::Done
                 }),
             CommandOp::SetVersion(request) => self.apply_set_version(command, &request.ver)?,
             CommandOp::Transition(transition, members) => {
                 self.apply_transition(command, transition, members)?
             }
             // These have no effect in etcd either.
-            CommandOp::ReadUsers(_) | CommandOp::TestDowngrade(_) => Ok(Verdict::Done),
+            CommandOp::ReadUsers(_) | CommandOp::TestDowngrade(_) => Ok(Outcome::Done),
             // Check the level again, because the cluster may have been reopened for etcd since the
             // command was proposed.
             CommandOp::SetRegistry(encoded_registry) if self.level >= Level::REGISTRY => {
@@ -182,7 +184,7 @@ impl ApplyContext<'_> {
             }
             CommandOp::RecordBackup(identity) if self.level >= Level::BACKUPS => {
                 backups::change(self.batch.tables_mut(), |ledger| ledger.add_identity(identity))?;
-                Ok(Verdict::Done)
+                Ok(Outcome::Done)
             }
             // `check_and_execute` handles `ChangeLimits` and `V2` itself, so they do not get here.
             CommandOp::ChangeLimits(_)
@@ -193,7 +195,7 @@ impl ApplyContext<'_> {
         })
     }
 
-    fn checked_put(&mut self, request: &PutRequest) -> Result<Result<Verdict, Refusal>, Fault> {
+    fn checked_put(&mut self, request: &PutRequest) -> Result<Result<Outcome, Refusal>, Fault> {
         if let Err(refusal) = check_put(&self.batch.reader(), self.lessor, request)? {
             return Ok(Err(refusal));
         }
@@ -201,15 +203,15 @@ impl ApplyContext<'_> {
             && let Some(quota) =
                 self.limits.exceeded_by(&self.batch.reader(), &[KeyChange::Put(request)])?
         {
-            return Ok(Ok(Verdict::OverQuota(quota.into())));
+            return Ok(Ok(Outcome::OverQuota(quota.into())));
         }
-        Ok(Ok(Verdict::Put(self.put(request)?)))
+        Ok(Ok(Outcome::Put(self.put(request)?)))
     }
 
-    fn apply_alarm(&mut self, request: &AlarmRequest) -> Result<Verdict, Refusal> {
+    fn apply_alarm(&mut self, request: &AlarmRequest) -> Result<Outcome, Refusal> {
         let revision = current_revision(&self.batch);
         let tables = self.batch.tables_mut();
-        alarm::apply(request, &mut self.alarms, tables, revision).map(Verdict::Alarm)
+        alarm::apply(request, &mut self.alarms, tables, revision).map(Outcome::Alarm)
     }
 
     /// Records a new CORRUPT alarm, and every request to clear one, in the backup ledger (the
@@ -236,7 +238,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         version_text: &str,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         // The cluster was reopened for etcd after its leader proposed this level. Raising the level
         // now would lock etcd out again.
         if command.id == ETCDD_ONLY_ID
@@ -272,7 +274,7 @@ impl ApplyContext<'_> {
     /// command. Below [`Level::TIMELINES`], a timeline is only provisional, and a command that
     /// carries none drops it.
     fn adopt_timeline(&mut self, command: &Command) {
-        let proposed = timeline::proposed_by(command).filter(|_| self.open_version.is_none());
+        let proposed = timeline::proposed_by(command).filter(|_| self.mixed_version.is_none());
         let Some(proposed) = proposed else {
             if self.level < Level::TIMELINES && self.timeline.id.is_some() {
                 self.drop_timeline();
@@ -310,7 +312,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         change: Encoded<'_, LimitChange>,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         // The cluster may have been reopened for etcd since the command was proposed.
         let change = change.decode().filter(|_| self.level >= Level::LIMITS);
         let Some(change) = change else { return Ok(Err(Refusal::Unsupported)) };
@@ -318,16 +320,16 @@ impl ApplyContext<'_> {
         if let Err(refusal) = self.auth.check_root(user) {
             return Ok(Err(refusal.into()));
         }
-        Ok(Arc::make_mut(&mut self.limits).change(change, &mut self.batch)?.map(|()| Verdict::Done))
+        Ok(Arc::make_mut(&mut self.limits).change(change, &mut self.batch)?.map(|()| Outcome::Done))
     }
 
     fn set_registry(
         &mut self,
         encoded_registry: Encoded<'_, Registry>,
-    ) -> Result<Verdict, Refusal> {
+    ) -> Result<Outcome, Refusal> {
         self.registry =
             Arc::new(registry::replace(&self.registry, encoded_registry, self.batch.tables_mut())?);
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     }
 
     fn compact(&mut self, revision: Revision) -> Result<CompactionResponse, Refusal> {
@@ -342,42 +344,42 @@ impl ApplyContext<'_> {
 
     /// Sets the cluster version. The command level can rise, but never falls. Raising the level
     /// turns a mixed cluster into an etcdd-only cluster.
-    fn set_cluster_version(&mut self, version_text: &str) -> Result<Verdict, Refusal> {
+    fn set_cluster_version(&mut self, version_text: &str) -> Result<Outcome, Refusal> {
         let CommonVersion { version, level } =
             CommonVersion::read(version_text).ok_or(Refusal::Unsupported)?;
         // Never lower the version that is reported to etcd. If a member reported the old versions
         // that it replays from the log, a leader that runs etcd 3.5 would lower the cluster
         // version.
-        let open_version = self.open_version.filter(|_| level <= self.level);
-        let open_version = open_version.map(|open| open.max(version));
-        self.store_versions(CommonVersion { version, level: level.max(self.level) }, open_version);
-        Ok(Verdict::Done)
+        let mixed_version = self.mixed_version.filter(|_| level <= self.level);
+        let mixed_version = mixed_version.map(|open| open.max(version));
+        self.store_versions(CommonVersion { version, level: level.max(self.level) }, mixed_version);
+        Ok(Outcome::Done)
     }
 
     /// Stores the cluster version, the command level, and the etcd version that a mixed cluster
-    /// accepts. `open_version` is `None` for an etcdd-only cluster.
-    pub(crate) fn store_versions(&mut self, common: CommonVersion, open_version: Option<Version>) {
+    /// accepts. `mixed_version` is `None` for an etcdd-only cluster.
+    pub(crate) fn store_versions(&mut self, common: CommonVersion, mixed_version: Option<Version>) {
         let tables = self.batch.tables_mut();
         tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
-        match open_version {
-            Some(version) => tables.put(CLUSTER, OPEN, format!("{version}").into_bytes()),
-            None if self.open_version.is_some() => {
-                tables.delete(CLUSTER, OPEN);
+        match mixed_version {
+            Some(version) => tables.put(CLUSTER, MIXED_VERSION, format!("{version}").into_bytes()),
+            None if self.mixed_version.is_some() => {
+                tables.delete(CLUSTER, MIXED_VERSION);
                 tables.delete(CLUSTER, V2_INDEX);
             }
             None => {}
         }
         (self.cluster_version, self.level) = (Some(common.version), common.level);
-        self.open_version = open_version;
-        if open_version.is_some() {
+        self.mixed_version = mixed_version;
+        if mixed_version.is_some() {
             self.drop_timeline();
         }
     }
 }
 
 /// Returns whether the command took effect.
-fn has_succeeded(result: &Result<Verdict, Refusal>) -> bool {
-    !matches!(result, Err(_) | Ok(Verdict::OverQuota(_)))
+fn has_succeeded(result: &Result<Outcome, Refusal>) -> bool {
+    !matches!(result, Err(_) | Ok(Outcome::OverQuota(_)))
 }
 
 /// Refuses the command if an active alarm forbids it.

@@ -70,8 +70,8 @@ pub(crate) struct ApplyContext<'a> {
     pub(crate) level: Level,
     pub(crate) v2: v2store::Summary,
     /// The etcd version that a mixed cluster of etcd and etcdd accepts; `None` in an etcdd-only
-    /// cluster. See [`Published::open_version`](crate::Published::open_version).
-    pub(crate) open_version: Option<Version>,
+    /// cluster. See [`Published::mixed_version`](crate::Published::mixed_version).
+    pub(crate) mixed_version: Option<Version>,
     /// A peer that lacks this entry must get a snapshot, instead of replaying older entries. See
     /// [`Published::floor`](crate::Published::floor).
     pub(crate) floor: Option<Position>,

@@ -1,8 +1,8 @@
 //! Applies a batch of log entries: decodes each one, and dispatches it as a command, a membership
-//! change or a request of etcd's v2 API. A request's result is a [`Verdict`] (its response), or a
+//! change or a request of etcd's v2 API. A request's result is a [`Outcome`] (its response), or a
 //! [`Refusal`] that every member returns alike.
 //!
-//! In a mixed cluster, which etcd can join and in which `open_version` is set, the log can contain
+//! In a mixed cluster, which etcd can join and in which `mixed_version` is set, the log can contain
 //! an entry that etcdd cannot apply as etcd does. The member then halts, or goes [out of
 //! service](OutOfService): it keeps voting, but stops serving clients.
 
@@ -27,6 +27,7 @@ use crate::codec::etcd_v2::{V2Effect, V2Request};
 use crate::codec::operation::CommandOp;
 use crate::codec::undecodable::UndecodableCommand;
 use crate::halt::{Halt, check_level};
+use crate::outcome::{Completion, Outcome};
 use crate::published::Published;
 use crate::queries::response::ResponseCollector;
 use crate::records::members::{
@@ -34,7 +35,6 @@ use crate::records::members::{
 };
 use crate::records::out_of_service::OutOfService;
 use crate::refusal::Refusal;
-use crate::verdict::{Completion, Verdict};
 
 /// The number of commands that are decoded together, so that the CPU can prefetch their keys' cache
 /// entries at once.
@@ -51,7 +51,7 @@ pub(crate) enum OnIncompatible {
 pub(crate) type BatchResults = (Vec<Completion>, Vec<(Index, bool)>);
 
 /// A request ID (0 if there is none) and the result of that request.
-type RequestResult = (u64, Result<Verdict, Refusal>);
+type RequestResult = (u64, Result<Outcome, Refusal>);
 
 impl ApplyContext<'_> {
     /// Applies entries in order, until none are left or the batch reaches its memory limit.
@@ -83,7 +83,7 @@ impl ApplyContext<'_> {
                 let entry_result = match self.apply_entry(entry, command, is_awaited) {
                     Err(Halt::Incompatible { why, .. })
                         if on_incompatible == OnIncompatible::LeaveService
-                            && self.open_version.is_some() =>
+                            && self.mixed_version.is_some() =>
                     {
                         // This text follows "since entry N, " in a message about this member.
                         self.leave_service(format!("which it cannot apply as etcd does: {why}"));
@@ -140,7 +140,7 @@ impl ApplyContext<'_> {
                         V2Effect::Write(id, request) => {
                             self.write_v2_as_etcd(*request)?;
                             return Ok(
-                                (id != 0 && is_awaited(id)).then_some((id, Ok(Verdict::Done)))
+                                (id != 0 && is_awaited(id)).then_some((id, Ok(Outcome::Done)))
                             );
                         }
                     },
@@ -192,7 +192,7 @@ impl ApplyContext<'_> {
                 Some(reason) => Err(incompatible(reason.into())),
                 None => Ok(V2Effect::Read),
             },
-            None if self.open_version.is_some() => Err(incompatible(format!("{error}"))),
+            None if self.mixed_version.is_some() => Err(incompatible(format!("{error}"))),
             None => Err(malformed_entry(entry, error).into()),
         }
     }
@@ -200,7 +200,7 @@ impl ApplyContext<'_> {
     /// Takes a member of a mixed cluster out of service. If it is out of service already, the
     /// earlier reason is retained.
     pub(crate) fn leave_service(&mut self, reason: String) {
-        let Some(version) = self.open_version.filter(|_| self.out_of_service.is_none()) else {
+        let Some(version) = self.mixed_version.filter(|_| self.out_of_service.is_none()) else {
             return;
         };
         let out_of_service = OutOfService { index: self.position.index, why: reason };
@@ -240,7 +240,7 @@ impl ApplyContext<'_> {
     fn apply_conf_change(
         &mut self,
         change: &raftpb::ConfChange,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         let change = match MemberChange::read(change) {
             Ok(change) => change,
             Err(refusal) => return Ok(Err(refusal)),
@@ -251,7 +251,7 @@ impl ApplyContext<'_> {
             return Ok(Err(refusal));
         }
         self.track_v2_member_change(&change)?;
-        Ok(Ok(Verdict::Members(self.members.clone())))
+        Ok(Ok(Outcome::Members(self.members.clone())))
     }
 
     /// Returns the commands that this member must propose after the batch: a NOSPACE alarm, if a

@@ -52,7 +52,7 @@ impl Published {
     ///
     /// Fails if the storage engine does. The inner error means that the caller lacks permission.
     pub fn level_for(&self, command: &Command) -> Result<Result<Level, Refusal>, Fault> {
-        if self.open_version.is_some() {
+        if self.mixed_version.is_some() {
             return Ok(Ok(Level::FIRST));
         }
         let (view, auth) = (&**self.snapshot.view(), &self.auth);

@@ -1,7 +1,7 @@
 //! Executes transactions in three steps: evaluate all comparisons to choose the branches, check the
 //! chosen operations, and then run them.
 //!
-//! The inner result is the response (a [`Verdict`]), or a [`Refusal`] that every member returns
+//! The inner result is the response (a [`Outcome`]), or a [`Refusal`] that every member returns
 //! alike. The outer error, a [`Fault`], is a disk or data error. A large transaction is written in
 //! several chunks. Each chunk stores a *continuation*: a command that makes the remaining changes
 //! after a crash.
@@ -20,6 +20,7 @@ use units::Revision;
 use crate::Command;
 use crate::apply::context::ApplyContext;
 use crate::apply::keys::{check_put, check_put_in_view, current_revision};
+use crate::outcome::Outcome;
 use crate::queries::compare::all_hold;
 use crate::queries::range::RangeQuery;
 use crate::queries::response::{
@@ -27,7 +28,6 @@ use crate::queries::response::{
 };
 use crate::records::limits::KeyChange;
 use crate::refusal::{Refusal, header};
-use crate::verdict::Verdict;
 
 /// [`response_size_factor`] ignores a range whose limit is at most this. Lock clients read such
 /// small ranges with every request.
@@ -54,7 +54,7 @@ impl ApplyContext<'_> {
     pub(crate) fn apply_txn(
         &mut self,
         request: &TxnRequest,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         let reader = self.batch.reader();
         let plan = TxnPlan::choose(&reader, request)?;
         if let Err(refusal) = plan.check(&reader, Some(self.lessor))? {
@@ -63,11 +63,11 @@ impl ApplyContext<'_> {
         if self.limits.has_quotas()
             && let Some(quota) = self.limits.exceeded_by(&reader, &plan.key_changes())?
         {
-            return Ok(Ok(Verdict::OverQuota(quota.into())));
+            return Ok(Ok(Outcome::OverQuota(quota.into())));
         }
         let mut response = plan.run(self, &plan, &mut 0)?;
         response.header = header(current_revision(&self.batch));
-        Ok(Ok(Verdict::Txn(response)))
+        Ok(Ok(Outcome::Txn(response)))
     }
 
     /// Executes the [continuation](TxnPlan::continuation) of an interrupted transaction. It is not

@@ -1,5 +1,5 @@
 //! Applies the authentication commands: changes to users and roles, and logins. A command's result
-//! is a [`Verdict`] (its response), or a [`Refusal`] that every member returns alike.
+//! is a [`Outcome`] (its response), or a [`Refusal`] that every member returns alike.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,10 +16,10 @@ use crate::Command;
 use crate::apply::context::ApplyContext;
 use crate::codec::users::UserChange;
 use crate::level::Level;
+use crate::outcome::Outcome;
 use crate::records::registry;
 use crate::records::users::{AuthCommandReport, TokenChange, store};
 use crate::refusal::Refusal;
-use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
     /// Applies a command that changes users or roles, and reports the tokens that it invalidates.
@@ -27,7 +27,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         user_change: UserChange<'_>,
-    ) -> Result<Verdict, Refusal> {
+    ) -> Result<Outcome, Refusal> {
         let previous_roles = affected_user_roles(&self.auth, user_change);
         let auth = Arc::make_mut(&mut self.auth);
         let changes = apply_to_auth(auth, user_change);
@@ -42,7 +42,7 @@ impl ApplyContext<'_> {
         });
         let changes = changes?;
         if changes.is_empty() {
-            return Ok(Verdict::Done);
+            return Ok(Outcome::Done);
         }
         self.token_changes.extend(match user_change {
             UserChange::Disable => Some(TokenChange::AllEnded),
@@ -61,7 +61,7 @@ impl ApplyContext<'_> {
                 name == user.name
             });
         }
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     }
 
     /// Issues a token to a user. The member that received the request has already checked the

@@ -1,7 +1,7 @@
 //! Applies writes of etcd's v2 API to the v2 store.
 //!
 //! A write can fail in three ways. A [`Rejection`] is a v2 API error, such as a missing key, and is
-//! part of the response ([`Verdict`]). A [`Refusal`] comes from an alarm, a permission or the
+//! part of the response ([`Outcome`]). A [`Refusal`] comes from an alarm, a permission or the
 //! quota. A [`Fault`] is a disk or data error, and stops the member.
 
 use backend::Fault;
@@ -12,11 +12,11 @@ use v2store::{Event, Method, Rejection, Request};
 use crate::Command;
 use crate::apply::context::ApplyContext;
 use crate::codec::operation::{OwnCommand, V2Write};
+use crate::outcome::Outcome;
 use crate::queries::response::ResponseCollector;
 use crate::records::quota;
 use crate::refusal::Refusal;
 use crate::v2::check_user;
-use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
     /// Checks alarms, permissions and the storage quota as for any other command, and then runs the
@@ -25,7 +25,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         write: V2Write<'_>,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         let Some(request) = write.decode() else { return Ok(Err(Refusal::Unsupported)) };
         let cost = quota::cost(command);
         // A request imported from etcd's log skips the checks, because etcd applied it regardless
@@ -55,10 +55,10 @@ impl ApplyContext<'_> {
                 response.transpose().filter(|_| self.collector != ResponseCollector::NotAwaited)
             }
         };
-        let Some(response) = response else { return Ok(Ok(Verdict::Done)) };
+        let Some(response) = response else { return Ok(Ok(Outcome::Done)) };
         self.response_bytes +=
             response.as_ref().map_or_else(Message::encoded_len, Event::encoded_len);
-        Ok(Ok(Verdict::V2(response.into())))
+        Ok(Ok(Outcome::V2(response.into())))
     }
 
     /// Applies a request that has passed all checks, in several chunks if it is large.

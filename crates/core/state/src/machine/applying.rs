@@ -28,6 +28,7 @@ use crate::config::Config;
 use crate::divergence::DivergenceRisk;
 use crate::halt::{Halt, check_level};
 use crate::level::{CommonVersion, Level};
+use crate::outcome::Completion;
 use crate::permit::LeaseWriterCache;
 use crate::published::Published;
 use crate::queries::response::ResponseCollector;
@@ -35,7 +36,7 @@ use crate::records::alarm::Alarms;
 use crate::records::attached::LastAttached;
 use crate::records::limits::Limits;
 use crate::records::members::Members;
-use crate::records::out_of_service::read_open_record;
+use crate::records::out_of_service::read_mixed_record;
 use crate::records::users::{self, AuthCommandReport, TokenChange};
 use crate::records::{downgrade, registry, timeline};
 use crate::retention::AutoCompactor;
@@ -43,7 +44,6 @@ use crate::tables::{
     APPLIED, CLUSTER, CLUSTER_VERSION, META, damaged, encode_position, read_conf_state, read_floor,
     read_position,
 };
-use crate::verdict::Completion;
 
 /// The replicated state machine, on top of a storage engine. It has a single owner. Readers use the
 /// immutable state that it has [published](Self::published).
@@ -129,7 +129,7 @@ impl Machine {
         leases::restore(&mut lessor, &*view)?;
         let (applied, unfinished) = read_position(&*view)?;
         let v2 = v2store::Store::open(&*view)?.summary();
-        let (open_version, out_of_service) = read_open_record(&*view)?;
+        let (mixed_version, out_of_service) = read_mixed_record(&*view)?;
         let published = Arc::new(Published {
             applied,
             last_attached: Arc::new(LastAttached::new(applied.index)),
@@ -145,7 +145,7 @@ impl Machine {
             level,
             leases: lessor.count(),
             v2,
-            open_version,
+            mixed_version,
             out_of_service,
             floor: read_floor(&*view)?,
             snapshot: Snapshot::open(view)?,
@@ -322,8 +322,8 @@ impl Machine {
         let ApplyContext { cluster_version, downgrade, level, registry, timeline, .. } = cx;
         let (events, compacted, stats) = (cx.events, cx.compacted, cx.stats);
         let (applied, compacted_before, v2) = (cx.position, cx.compacted_before, cx.v2);
-        let (open_version, floor, divergence_risks) =
-            (cx.open_version, cx.floor, cx.divergence_risks);
+        let (mixed_version, floor, divergence_risks) =
+            (cx.mixed_version, cx.floor, cx.divergence_risks);
         let (large_revision, out_of_service) = (batch.unlisted().cloned(), cx.out_of_service);
         let (writes, store, heads) = batch.finish();
         if results.is_some() {
@@ -350,7 +350,7 @@ impl Machine {
                 leases: self.lessor.count(),
                 last_attached: Arc::clone(&self.published.last_attached),
                 v2,
-                open_version,
+                mixed_version,
                 floor,
                 out_of_service,
             });
@@ -479,7 +479,7 @@ impl<'a> ApplyContext<'a> {
             downgrade: previous.downgrade,
             level: previous.level,
             v2: previous.v2,
-            open_version: previous.open_version,
+            mixed_version: previous.mixed_version,
             floor: previous.floor,
             out_of_service: previous.out_of_service.clone(),
             divergence_risks: Vec::new(),

@@ -323,7 +323,7 @@ impl<'a> RangeQuery<'a> {
             Walk { order: self.order, projection: self.projection, ahead: self.read_ahead() };
         reader.scan(&self.keys, revision, walk, &mut |scanned| {
             if let Some(counter) = &mut counter {
-                counter.meet(scanned.key());
+                counter.add_key(scanned.key());
             }
             if self.passes_filters(&scanned.meta) {
                 if page.kvs.len() == self.limit {

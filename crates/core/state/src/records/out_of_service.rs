@@ -7,7 +7,7 @@
 //! the leader returns it to service.
 //!
 //! The reason is appended to the `open` record, which holds the [etcd version of the mixed
-//! cluster](crate::Published::open_version). Releases up to 0.1.2 then cannot parse that record, so
+//! cluster](crate::Published::mixed_version). Releases up to 0.1.2 then cannot parse that record, so
 //! they refuse the data instead of serving it.
 
 use alloc::format;
@@ -20,7 +20,7 @@ use mvcc::Overlay;
 use units::Index;
 
 use crate::level::Version;
-use crate::tables::{CLUSTER, OPEN, damaged};
+use crate::tables::{CLUSTER, MIXED_VERSION, damaged};
 
 /// Why a member is out of service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,11 @@ pub struct OutOfService {
 impl OutOfService {
     /// Stores this reason, together with `version`, the etcd version of the mixed cluster.
     pub(crate) fn write(&self, tables: &mut Overlay, version: Version) {
-        tables.put(CLUSTER, OPEN, format!("{version} {} {}", self.index, self.why).into_bytes());
+        tables.put(
+            CLUSTER,
+            MIXED_VERSION,
+            format!("{version} {} {}", self.index, self.why).into_bytes(),
+        );
     }
 }
 
@@ -47,10 +51,10 @@ impl fmt::Display for OutOfService {
 
 /// Reads the `open` record. Returns the etcd version if the cluster is mixed, and the reason if the
 /// member is out of service.
-pub(crate) fn read_open_record(
+pub(crate) fn read_mixed_record(
     view: &dyn View,
 ) -> Result<(Option<Version>, Option<Arc<OutOfService>>), Fault> {
-    let Some(record) = view.get(CLUSTER, OPEN)? else { return Ok((None, None)) };
+    let Some(record) = view.get(CLUSTER, MIXED_VERSION)? else { return Ok((None, None)) };
     let parse = || {
         let mut fields = str::from_utf8(&record).ok()?.splitn(3, ' ');
         let version = Some(fields.next()?.parse().ok()?);

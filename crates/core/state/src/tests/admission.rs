@@ -2,8 +2,8 @@
 
 use super::world::{VERSION, World, delete, put};
 use crate::admission::{AvailableSpace, ProposedWrite, WriteRejection, admit};
-use crate::open::ClusterTransition;
-use crate::open::Forbidden;
+use crate::mixed::ClusterTransition;
+use crate::mixed::Forbidden;
 use crate::{Command, Level, MemberChange, StorageQuota, cost, downgrade_to};
 
 const FULL: AvailableSpace =

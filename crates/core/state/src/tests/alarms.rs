@@ -7,7 +7,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, LeaseGrantRequest, TxnRequest};
 
 use super::world::{CONFIG, World, delete, op, put, range, txn_of};
-use crate::{Command, Config, Refusal, Verdict, read};
+use crate::{Command, Config, Outcome, Refusal, read};
 
 pub(super) fn alarm_command(
     action: impl Into<i32>,
@@ -25,7 +25,7 @@ fn alarm(
     kind: impl Into<i32>,
 ) -> Vec<AlarmMember> {
     match world.run(alarm_command(action, id, kind)) {
-        Ok(Verdict::Alarm(response)) => response.alarms,
+        Ok(Outcome::Alarm(response)) => response.alarms,
         other => unreachable!("{other:?}"),
     }
 }

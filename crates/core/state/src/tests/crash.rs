@@ -34,7 +34,7 @@ fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
 fn a_cluster_bootstrapped_as_mixed_stays_mixed_after_a_crash() {
     let (mut world, version) = (World::new(), Version::etcd(7));
     world.machine.bootstrap_as_mixed(Time::ZERO, version).expect("no faults");
-    assert_eq!(world.restart(0).published().open_version(), Some(version));
+    assert_eq!(world.restart(0).published().mixed_version(), Some(version));
 }
 
 /// Builds a log with most kinds of commands, including some that are refused.

@@ -9,7 +9,7 @@ use units::{Index, Revision};
 
 use super::world::{World, bytes, delete, op, put, range, txn_of};
 use crate::check::{self, InvalidRequest};
-use crate::{Command, Level, Refusal, Verdict, required_level};
+use crate::{Command, Level, Outcome, Refusal, required_level};
 
 #[test]
 fn invalid_put_requests_are_refused() {
@@ -94,7 +94,7 @@ fn compactions_are_refused_or_scheduled_and_finish_in_the_background() {
     }
     assert_eq!(world.compact(5), Err(Refusal::Future));
     let outcome = world.compact(4).expect("it can be");
-    let Verdict::Compact(response) = outcome else { unreachable!("{outcome:?}") };
+    let Outcome::Compact(response) = outcome else { unreachable!("{outcome:?}") };
     assert_eq!(response.header.map(|header| header.revision), Some(4));
     assert_eq!(world.compact(4), Err(Refusal::Compacted));
     assert_eq!(world.compact(-1), Err(Refusal::Compacted));
@@ -137,7 +137,7 @@ fn a_group_is_one_batch_and_each_command_sees_those_before_it() {
     let applied = world.machine.apply_group(world.now, &entries, &|_| true).expect("no faults");
     assert_eq!(world.disk.unsynced(), 1);
     let seen = applied.completions.into_iter().map(|completion| match completion.result {
-        Ok(Verdict::Put(response)) => response.prev_kv.map(|kv| {
+        Ok(Outcome::Put(response)) => response.prev_kv.map(|kv| {
             let kv: proto::mvccpb::KeyValue = prost::Message::decode(kv).expect("it is one");
             kv.value
         }),

@@ -16,7 +16,7 @@ use proto::spliced::Response;
 use units::Revision;
 
 use super::world::{CONFIG, World, decode_as_client, delete, op, put, range, txn_of};
-use crate::{Command, Machine, Published, RESPONSE_BYTES_MAX, StateExport, Verdict, read};
+use crate::{Command, Machine, Outcome, Published, RESPONSE_BYTES_MAX, StateExport, read};
 
 const KEYS: usize = 30;
 
@@ -157,7 +157,7 @@ fn a_response_is_read_only_for_a_waiting_caller_and_only_up_to_the_limit() {
         let predicted = read::may_exceed_response_limit(waiting.published(), &txn)
             && read::is_response_too_large(waiting.published(), &txn).expect("no faults");
         assert_eq!(predicted, is_predicted);
-        assert_eq!(waiting.run(txn_command(txn.clone())), Ok(Verdict::Done));
+        assert_eq!(waiting.run(txn_command(txn.clone())), Ok(Outcome::Done));
         let entry = other.command_entry(txn_command(txn));
         let applied = other.machine.apply(other.now, &[entry]).expect("no faults");
         assert!(applied.completions.is_empty(), "an answer was read");
@@ -175,7 +175,7 @@ fn prev_kvs_of_many_short_keys_are_predicted_to_exceed_the_limit() {
     let txn = txn_of([op(DeleteRangeRequest { prev_kv: true, ..delete("k", "l") })]);
     assert!(read::may_exceed_response_limit(world.published(), &txn));
     assert_eq!(read::is_response_too_large(world.published(), &txn), Ok(true));
-    assert_eq!(world.run(txn_command(txn)), Ok(Verdict::Done));
+    assert_eq!(world.run(txn_command(txn)), Ok(Outcome::Done));
 }
 
 #[test]

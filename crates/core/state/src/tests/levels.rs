@@ -10,7 +10,7 @@ use units::EntryKind;
 
 use super::world::{CONFIG, VERSION, World};
 use crate::{
-    Command, CommonVersion, Config, Halt, Level, Machine, Refusal, Verdict, Version, decode, encode,
+    Command, CommonVersion, Config, Halt, Level, Machine, Outcome, Refusal, Version, decode, encode,
 };
 
 fn set_level(level: u16) -> Command {
@@ -26,10 +26,10 @@ fn level_1_command() -> Command {
 fn a_command_is_refused_until_the_cluster_reaches_its_level() {
     let mut world = World::new();
     assert_eq!(world.run(level_1_command()), Err(Refusal::Unsupported));
-    assert_eq!(world.run(set_level(1)), Ok(Verdict::Done));
-    assert_eq!(world.run(level_1_command()), Ok(Verdict::Done));
+    assert_eq!(world.run(set_level(1)), Ok(Outcome::Done));
+    assert_eq!(world.run(level_1_command()), Ok(Outcome::Done));
     // A newly elected leader may propose a lower level, which has no effect.
-    assert_eq!(world.run(set_level(0)), Ok(Verdict::Done));
+    assert_eq!(world.run(set_level(0)), Ok(Outcome::Done));
     assert_eq!(world.published().level, Level(1));
     let world = world.restart(usize::MAX);
     assert_eq!(world.published().level, Level(1));

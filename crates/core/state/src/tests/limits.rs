@@ -17,9 +17,9 @@ use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX, PrefixQuota, UserLi
 use super::database::{dumped, file, loaded};
 use super::world::{CONFIG, VERSION, World, bytes, delete, op, put, range, txn_of};
 use crate::database::{LIMITS, META, STORAGE_VERSION, compare, needed_level};
-use crate::open::ClusterTransition;
-use crate::open::Forbidden;
-use crate::{Command, Config, Level, Machine, OwnCommand, Refusal, StateExport, Verdict};
+use crate::mixed::ClusterTransition;
+use crate::mixed::Forbidden;
+use crate::{Command, Config, Level, Machine, Outcome, OwnCommand, Refusal, StateExport};
 
 /// Nested prefixes, and siblings that sort between a prefix and its keys.
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
@@ -59,7 +59,7 @@ fn write(world: &mut World, ops: &[RequestOp]) -> Result<Option<Bytes>, Refusal>
         _ => Command { txn: Some(txn_of([op(txn_of(ops.to_vec()))])), ..Command::default() },
     };
     Ok(match world.run(command)? {
-        Verdict::OverQuota(quota) => Some(quota.prefix),
+        Outcome::OverQuota(quota) => Some(quota.prefix),
         _ => None,
     })
 }
@@ -143,8 +143,8 @@ fn a_refused_write_raises_no_alarm_and_counts_as_refused() {
     world.raise_level(Level::LIMITS);
     world.run(set_quota("a", None, Some(0))).unwrap();
     let applied = world.apply(Command { put: Some(put("a", "")), ..Command::default() });
-    let verdict = applied.completions[0].result.clone().unwrap();
-    assert!(matches!(verdict, Verdict::OverQuota(_)), "{verdict:?}");
+    let outcome = applied.completions[0].result.clone().unwrap();
+    assert!(matches!(outcome, Outcome::OverQuota(_)), "{outcome:?}");
     assert!(applied.proposals.is_empty() && applied.events.is_empty());
     assert_eq!(applied.stats.commands[crate::CommandKind::Put as usize], [1, 0]);
 }
@@ -155,12 +155,12 @@ fn limits_require_their_level_and_prevent_reopening_for_etcd() {
     world.raise_level(Level::MIGRATION);
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
     world.raise_level(Level::LIMITS);
-    assert_eq!(world.run(limit_user("ann")), Ok(Verdict::Done));
+    assert_eq!(world.run(limit_user("ann")), Ok(Outcome::Done));
     let open = ClusterTransition::Reopen(VERSION).command(&world.published().members);
     assert!(world.published().obstacles_to_reopen(VERSION).unwrap()[0].contains("limit delete"));
     assert_eq!(world.run(open.clone()), Err(Refusal::Unsupported));
     world.run(change_limits(LimitChange::DeleteUserLimit("ann".into()))).unwrap();
-    assert_eq!(world.run(open), Ok(Verdict::Done));
+    assert_eq!(world.run(open), Ok(Outcome::Done));
     assert_eq!(world.published().forbids(&limit_user("ann")), Some(Forbidden::Limits));
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::Unsupported));
 }
@@ -176,7 +176,7 @@ fn the_number_and_the_names_of_limits_are_bounded() {
         world.run(limit_user(&format!("{number}"))).unwrap();
     }
     assert_eq!(world.run(limit_user("ann")), Err(Refusal::LimitOutOfBounds));
-    assert_eq!(world.run(limit_user("0")), Ok(Verdict::Done));
+    assert_eq!(world.run(limit_user("0")), Ok(Outcome::Done));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::world::World;
 use crate::check::InvalidRequest;
-use crate::{Command, Refusal, Verdict, check, is_read_only, read};
+use crate::{Command, Outcome, Refusal, check, is_read_only, read};
 
 /// A sequence of requests to etcd 3.5.1, with its responses. Each step contains the method, the
 /// encoded request, and either the error text or the encoded response, without the member-specific
@@ -79,12 +79,12 @@ fn execute(world: &mut World, method: &str, request: Bytes) -> Result<Bytes, Str
         world.finish_compaction();
     }
     Ok(match outcome.map_err(refusal_message)? {
-        Verdict::Compact(response) => response.encode_to_vec(),
-        Verdict::DeleteRange(response) => response.encode_to_vec(),
-        Verdict::LeaseGrant(response) => response.encode_to_vec(),
-        Verdict::LeaseRevoke(response) => response.encode_to_vec(),
-        Verdict::Put(response) => response.encode_to_vec(),
-        Verdict::Txn(response) => response.encode_to_vec(),
+        Outcome::Compact(response) => response.encode_to_vec(),
+        Outcome::DeleteRange(response) => response.encode_to_vec(),
+        Outcome::LeaseGrant(response) => response.encode_to_vec(),
+        Outcome::LeaseRevoke(response) => response.encode_to_vec(),
+        Outcome::Put(response) => response.encode_to_vec(),
+        Outcome::Txn(response) => response.encode_to_vec(),
         other => unreachable!("{other:?}"),
     }
     .into())

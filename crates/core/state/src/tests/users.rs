@@ -17,7 +17,7 @@ use proto::etcdserverpb::{
 use units::LeaseId;
 
 use super::world::{World, delete, op, put, range, txn_of};
-use crate::{Command, Level, Refusal, TokenChange, Verdict, permit};
+use crate::{Command, Level, Outcome, Refusal, TokenChange, permit};
 
 /// Adds a header with this user and auth revision to a command.
 pub(super) fn with_user(user: &str, revision: u64, command: Command) -> Command {
@@ -52,7 +52,7 @@ pub(super) fn with_auth() -> World {
     assert_eq!(world.run(user_add("root")), Err(Refusal::Unsupported), "the level is too low");
     world.raise_level(Level::NEWEST);
     for command in auth_setup_commands() {
-        assert_eq!(world.run(command.clone()), Ok(Verdict::Done), "{command:?}");
+        assert_eq!(world.run(command.clone()), Ok(Outcome::Done), "{command:?}");
     }
     world
 }

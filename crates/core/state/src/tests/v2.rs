@@ -37,7 +37,7 @@ fn at_v2_level(config: Config) -> World {
 
 fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
     let outcome = world.run(v2_command(request)).expect("it is not refused");
-    let crate::Verdict::V2(response) = outcome else {
+    let crate::Outcome::V2(response) = outcome else {
         panic!("a write has no answer: {outcome:?}")
     };
     *response

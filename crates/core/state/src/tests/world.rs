@@ -19,8 +19,8 @@ use proto::spliced;
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 
 use crate::{
-    AppliedBatch, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Published,
-    Refusal, Verdict, Version, read,
+    AppliedBatch, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Outcome,
+    Published, Refusal, Version, read,
 };
 
 pub(super) const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
@@ -101,7 +101,7 @@ impl World {
         self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
     }
 
-    pub(super) fn run(&mut self, command: Command) -> Result<Verdict, Refusal> {
+    pub(super) fn run(&mut self, command: Command) -> Result<Outcome, Refusal> {
         let mut applied = self.apply(command);
         assert_eq!(applied.completions.len(), 1, "a command has one completion");
         applied.completions.remove(0).result
@@ -117,7 +117,7 @@ impl World {
         request: PutRequest,
     ) -> Result<spliced::PutResponse, Refusal> {
         match self.run(Command { put: Some(request), ..Command::default() })? {
-            Verdict::Put(response) => Ok(response),
+            Outcome::Put(response) => Ok(response),
             other => unreachable!("{other:?}"),
         }
     }
@@ -137,7 +137,7 @@ impl World {
         request: DeleteRangeRequest,
     ) -> Result<spliced::DeleteRangeResponse, Refusal> {
         match self.run(Command { delete_range: Some(request), ..Command::default() })? {
-            Verdict::DeleteRange(response) => Ok(response),
+            Outcome::DeleteRange(response) => Ok(response),
             other => unreachable!("{other:?}"),
         }
     }
@@ -145,12 +145,12 @@ impl World {
     /// Runs a transaction through the log.
     pub(super) fn txn(&mut self, request: TxnRequest) -> Result<spliced::TxnResponse, Refusal> {
         match self.run(Command { txn: Some(request), ..Command::default() })? {
-            Verdict::Txn(response) => Ok(response),
+            Outcome::Txn(response) => Ok(response),
             other => unreachable!("{other:?}"),
         }
     }
 
-    pub(super) fn compact(&mut self, revision: i64) -> Result<Verdict, Refusal> {
+    pub(super) fn compact(&mut self, revision: i64) -> Result<Outcome, Refusal> {
         let compaction = Some(CompactionRequest { revision, physical: false });
         self.run(Command { compaction, ..Command::default() })
     }
@@ -167,7 +167,7 @@ impl World {
     pub(super) fn grant(&mut self, id: i64, ttl: i64) -> Result<i64, Refusal> {
         let lease_grant = Some(LeaseGrantRequest { id, ttl });
         match self.run(Command { lease_grant, ..Command::default() })? {
-            Verdict::LeaseGrant(response) => Ok(response.ttl),
+            Outcome::LeaseGrant(response) => Ok(response.ttl),
             other => unreachable!("{other:?}"),
         }
     }
@@ -175,7 +175,7 @@ impl World {
     pub(super) fn revoke(&mut self, id: i64) -> Result<i64, Refusal> {
         let lease_revoke = Some(LeaseRevokeRequest { id });
         match self.run(Command { lease_revoke, ..Command::default() })? {
-            Verdict::LeaseRevoke(response) => Ok(response.header.expect("there is one").revision),
+            Outcome::LeaseRevoke(response) => Ok(response.header.expect("there is one").revision),
             other => unreachable!("{other:?}"),
         }
     }

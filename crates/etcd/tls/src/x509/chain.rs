@@ -6,7 +6,7 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::UnixTime;
 use x509_cert::der::DateTime;
 
-use super::error::{ChainViolation, SignatureError};
+use super::error::{CertificateSyntaxError, ChainViolation, SignatureError};
 use super::{Certificate, constraints, policies, signature};
 
 /// The maximum number of signature checks for one certificate, as in Go
@@ -36,10 +36,16 @@ pub(crate) enum CertificateRole<'a> {
 /// Why a certificate is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct InvalidCertificate {
+pub struct InvalidCertificate {
     pub(crate) kind: InvalidCertificateKind,
     /// The reason, worded as in Go.
     pub(crate) message: String,
+}
+
+impl From<CertificateSyntaxError> for InvalidCertificate {
+    fn from(error: CertificateSyntaxError) -> Self {
+        Self::other(error.to_string())
+    }
 }
 
 /// The kinds of verification failure for which TLS has distinct alerts.

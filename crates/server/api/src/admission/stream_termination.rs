@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::{Requirements, UnavailableReason};
 use services::Caller;
 use tokio::sync::watch;
@@ -58,7 +58,7 @@ struct LeaderMonitor {
 impl StreamTerminator {
     /// Spawns the task that polls for a leader, on the current Tokio runtime.
     pub(crate) fn new(
-        handle: Handle,
+        handle: MemberHandle,
         election_timeout: Duration,
         stopping: watch::Receiver<bool>,
     ) -> Self {
@@ -69,7 +69,9 @@ impl StreamTerminator {
             loop {
                 time::sleep(election_timeout).await;
                 let unavailable_reason = || {
-                    handle.condition(Requirements::LEADER).unavailable_reason(Requirements::LEADER)
+                    handle
+                        .serving_status(Requirements::LEADER)
+                        .unavailable_reason(Requirements::LEADER)
                 };
                 monitor.check(|| unavailable_reason() != Some(UnavailableReason::NoLeader));
                 let is_out_of_service =

@@ -101,7 +101,7 @@ pub(crate) async fn metrics_text(state: &HttpState, user: &str) -> String {
     shared.metrics.scrapes_in_flight.add(1);
     let scrape = ScrapeGuard(&shared.metrics);
     let mut page = Page::default();
-    shared.handle.show(&mut page).await;
+    shared.handle.write_metrics(&mut page).await;
     for (reason, count) in shared.handle.metrics().promotions_failed() {
         let reason = error::from_host_error(reason);
         let labels = [("Reason", reason.message())];
@@ -109,8 +109,8 @@ pub(crate) async fn metrics_text(state: &HttpState, user: &str) -> String {
     }
     state.extra_metrics.iter().for_each(|add_metrics| add_metrics(&mut page));
     shared.metrics.add_metrics(&mut page);
-    let limits = shared.handle.published().limits().list();
-    let is_root = shared.handle.peek(|published| published.auth.check_root(user).is_ok());
+    let limits = shared.keyspace.published().limits().list();
+    let is_root = shared.keyspace.peek(|published| published.auth.check_root(user).is_ok());
     match (state.tenant_metrics, is_root) {
         (TenantMetrics::Public, _) | (TenantMetrics::ForRoot, true) => {
             shared.tenants.add_metrics(&limits, &mut page);

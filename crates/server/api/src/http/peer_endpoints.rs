@@ -22,7 +22,7 @@ const HASH_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Serves `/members`: the member list as JSON.
 pub(crate) async fn members(State(shared): State<ApiContext>) -> Response {
-    members_response(&shared, &shared.handle.published().members)
+    members_response(&shared, &shared.handle.cluster().published().members)
 }
 
 /// Serves `/members/promote/ID`, which an etcd follower uses to forward a learner promotion to its
@@ -44,7 +44,7 @@ pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) 
     let (code, reason) = match (id.parse::<u64>(), shared.require_root(&caller).await) {
         (Err(_), _) => (StatusCode::NOT_FOUND, format!("member {id} not found in cluster")),
         (Ok(_), Err(status)) => (StatusCode::UNAUTHORIZED, error::http_body(&status)),
-        (Ok(id), Ok(())) => match shared.handle.promote_here(NodeId(id)).await {
+        (Ok(id), Ok(())) => match shared.handle.cluster().promote_as_leader(NodeId(id)).await {
             Ok(members) => return members_response(&shared, &members),
             Err(reason) => promotion_error(reason),
         },
@@ -62,7 +62,7 @@ pub(crate) async fn downgrade_enabled(State(shared): State<ApiContext>) -> Respo
         let text = format!("failed linearized read: {}\n", error::http_body(&status));
         return text_response(StatusCode::INTERNAL_SERVER_ERROR, text);
     }
-    let is_enabled = shared.handle.published().downgrade.is_some();
+    let is_enabled = shared.handle.cluster().published().downgrade.is_some();
     response_with_cluster_id(
         &shared,
         HeaderValue::from_static("text/plain"),
@@ -84,7 +84,7 @@ pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) 
     let Some(revision) = parse_revision(&body) else {
         return bad_request("error unmarshalling request");
     };
-    let hashed = match shared.handle.hash(identity.node, Revision(revision)).await {
+    let hashed = match shared.keyspace.hash(identity.node, Revision(revision)).await {
         Ok(hashed) => hashed,
         Err(reason) => {
             return bad_request(

@@ -75,7 +75,7 @@ async fn peer_version(State(shared): State<ApiContext>) -> Response {
 }
 
 fn version_response(shared: &ApiContext, server: &str) -> Response {
-    let cluster = shared.handle.published().cluster_version;
+    let cluster = shared.handle.cluster().published().cluster_version;
     let version_or =
         |unknown: &str| cluster.map_or(unknown.to_owned(), |version| version.to_string());
     let text = format!(
@@ -226,7 +226,7 @@ impl HttpState {
                 Err(HealthCheckFailure::Status(error::out_of_service()))
             }
             HealthCheck::DataCorruption => {
-                let is_corrupt = self.shared.handle.published().alarms.any(AlarmType::Corrupt);
+                let is_corrupt = self.shared.keyspace.published().alarms.any(AlarmType::Corrupt);
                 if is_corrupt { Err(HealthCheckFailure::CorruptAlarm) } else { Ok(()) }
             }
             HealthCheck::LinearizableRead => {
@@ -268,7 +268,7 @@ impl HttpState {
         if unavailable_reason == Some(UnavailableReason::OutOfService) {
             return (!is_serializable).then(|| error::http_body(&error::out_of_service()));
         }
-        let alarms = Arc::clone(&self.shared.handle.published().alarms);
+        let alarms = Arc::clone(&self.shared.keyspace.published().alarms);
         for alarm in alarms.of(AlarmType::None) {
             let name =
                 AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());

@@ -83,7 +83,7 @@ impl ClusterService {
         if request.linearizable {
             self.shared.linearize().await?;
         }
-        let members = members_to_proto(&self.shared.handle.published().members);
+        let members = members_to_proto(&self.shared.handle.cluster().published().members);
         let header = Some(self.shared.header_without_revision());
         Ok(MemberListResponse { header, members })
     }
@@ -94,7 +94,8 @@ impl ClusterService {
         request: MemberPromoteRequest,
     ) -> Result<MemberPromoteResponse, Status> {
         let id = NodeId(request.id);
-        let promoted = self.shared.handle.promote_with_token(id, caller.token.as_deref()).await;
+        let promoted =
+            self.shared.handle.cluster().promote_with_token(id, caller.token.as_deref()).await;
         let members = promoted.map_err(error::from_host_error)?;
         let header = Some(self.shared.header_without_revision());
         Ok(MemberPromoteResponse { header, members: members_to_proto(&members) })
@@ -115,13 +116,13 @@ impl ClusterService {
     async fn prevent_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
         let hex_id = format!("{:016x}", id.0);
-        let registry = handle.peek(|state| Arc::clone(state.registry()));
+        let registry = handle.cluster().peek(|state| Arc::clone(state.registry()));
         if !registry.replaced.contains(&id.0)
             && !registry.machines.iter().any(|machine| machine.hash.starts_with(&hex_id))
         {
             return Ok(None);
         }
-        let changed = handle.change_registry(|registry, members| {
+        let changed = handle.cluster().change_registry(|registry, members| {
             if registry.replaced.contains(&id.0) && !members.current.contains_key(&id) {
                 let url = registry.replaced_urls.get(&id.0);
                 let is_url_reused = members
@@ -175,7 +176,7 @@ impl ClusterService {
             error::from_journal_fault(&self.shared.handle, cause)
                 .unwrap_or_else(|| error::from_host_error(cause))
         };
-        self.shared.handle.change(change).await.map_err(to_status)
+        self.shared.handle.cluster().change_members(change).await.map_err(to_status)
     }
 }
 

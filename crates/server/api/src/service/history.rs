@@ -40,7 +40,7 @@ impl HistoryService {
         Ok(proto::message!(TimesResponse {
             header: Some(header),
             time_map: time_map,
-            timeline: self.shared.handle.peek(|state| state.timeline().to_string()),
+            timeline: self.shared.handle.cluster().peek(|state| state.timeline().to_string()),
             now_seconds: now_seconds
         }))
     }

@@ -44,7 +44,7 @@ impl InspectService {
         // If a prefix quota already tracks this range's usage, no scan is needed, and the read runs
         // on this thread.
         let tracked_state =
-            Some(self.shared.handle.published()).filter(|state| state.is_counted(&request));
+            Some(self.shared.keyspace.published()).filter(|state| state.is_counted(&request));
         let measure = move |state: &Published| {
             let UsageRequest { key, range_end, .. } = &request;
             let permitted = state.auth.check(identity.caller(), Access::Read, key, range_end);
@@ -116,7 +116,7 @@ impl TopStream {
         let report = offload_if_large(usize::MAX, move || Ok(recording.report())).await?;
         // Check the permission for each report: the user may have lost the `root` role, or
         // authentication may have been enabled.
-        let permitted = self.shared.handle.published().auth.check_root(self.identity.user());
+        let permitted = self.shared.keyspace.published().auth.check_root(self.identity.user());
         permitted.map_err(|refusal| error::from_refusal(refusal.into()))?;
         Ok(TopResponse { header: Some(self.shared.header()), ..report })
     }

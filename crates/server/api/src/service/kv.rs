@@ -2,7 +2,7 @@
 //!
 //! Reads run on [`Published`], an immutable view of the applied state. They wait in a fair queue,
 //! in which a [`ClientFlow`] identifies the client. Writes are proposed through Raft, and the state
-//! machine returns each result as a [`Verdict`].
+//! machine returns each result as a [`Outcome`].
 //!
 //! Before a large response is built, its memory is reserved from the member's budget as a
 //! [`Grant`]. For a write, this requires measuring the response in advance, unless it is expected
@@ -29,8 +29,8 @@ use scheduler::fair::ClientFlow;
 use services::{Caller, Messages, PayloadKind, Unsent};
 use state::read::ReadBudget;
 use state::{
-    ChunkedRange, Command, Level, Published, RESPONSE_BYTES_MAX, RangeFragment, RangeRemainder,
-    Refusal, StreamRefusal, Verdict, Version, check, permit, read,
+    ChunkedRange, Command, Level, Outcome, Published, RESPONSE_BYTES_MAX, RangeFragment,
+    RangeRemainder, Refusal, StreamRefusal, Version, check, permit, read,
 };
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -106,7 +106,7 @@ impl KvService {
             (false, false) => self.shared.linearize().await?,
         }
         let identity = self.shared.identify(caller).await?;
-        check_range_permission(&self.shared.handle.published(), &identity, &request)
+        check_range_permission(&self.shared.keyspace.published(), &identity, &request)
             .map_err(error::from_refusal)?;
         let key = request.key.clone();
         self.shared.activity.count_key(&key, || received(request.encoded_len()));
@@ -237,7 +237,7 @@ impl KvService {
             );
             match proposed.await? {
                 // `Done` means that the transaction was applied, but has no response.
-                Verdict::Done if self.applies_txn_despite_failed_range() => {
+                Outcome::Done if self.applies_txn_despite_failed_range() => {
                     return Err(error::txn_response_missing());
                 }
                 outcome => expect_outcome!(outcome, Txn),
@@ -384,13 +384,14 @@ impl KvService {
     fn applies_txn_despite_failed_range(&self) -> bool {
         self.shared
             .handle
+            .cluster()
             .peek(|state| writes_despite_failed_ranges(state.level, state.cluster_version))
     }
 
     /// Waits until this member has physically removed the key versions compacted at `revision`.
     async fn wait_for_compaction(&self, revision: Revision) -> Result<(), Status> {
         let _compaction_guard = self.shared.handle.pace().await_compaction();
-        let mut published = self.shared.handle.watch_published();
+        let mut published = self.shared.keyspace.watch_published();
         let done = published.wait_for(|state| state.snapshot.store().finished >= revision);
         tokio::select! {
             done = done => done.map(|_| ()).map_err(|_| error::stopped()),

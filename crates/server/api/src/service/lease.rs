@@ -135,13 +135,13 @@ impl LeaseService {
         let keys = if keys { LeaseKeys::Named } else { LeaseKeys::Omitted };
         let lease_info = self
             .shared
-            .handle
+            .keyspace
             .time_to_live(LeaseId(id), keys)
             .await
             .map_err(error::from_host_error)?;
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
         if let Some(lease_info) = lease_info {
-            let auth = &self.shared.handle.published().auth;
+            let auth = &self.shared.keyspace.published().auth;
             // Check the permission for the keys that the leader returned. This member may be
             // lagging, so its own list of the lease's keys may be incomplete.
             let readable = lease_info
@@ -163,9 +163,9 @@ impl LeaseService {
         _: LeaseLeasesRequest,
     ) -> Result<LeaseLeasesResponse, Status> {
         let identity = self.shared.identify(caller).await?;
-        let mut ids = self.shared.handle.leases().await.map_err(error::from_host_error)?;
+        let mut ids = self.shared.keyspace.leases().await.map_err(error::from_host_error)?;
         // Only root can access every key. For other users, check the keys attached to each lease.
-        if self.shared.handle.published().auth.check_root(identity.user()).is_err() {
+        if self.shared.keyspace.published().auth.check_root(identity.user()).is_err() {
             let flow = self.shared.queues.flow(caller, identity.user());
             let permitted = move |state: &Published| {
                 for id in &ids {
@@ -199,7 +199,7 @@ impl LeaseService {
     /// Generates a positive lease ID. Like a request ID, it is unique across the cluster.
     fn generate_lease_id(&self) -> i64 {
         loop {
-            let id = (self.shared.handle.draw_id() & i64::MAX.unsigned_abs()).cast_signed();
+            let id = (self.shared.keyspace.next_id() & i64::MAX.unsigned_abs()).cast_signed();
             if id != 0 {
                 return id;
             }
@@ -243,7 +243,7 @@ impl LeaseService {
         if injected_bug!(ApiRenewsLocally) {
             return Ok(LeaseKeepAliveResponse { header, id: id.0, ttl: 1 });
         }
-        let renewed = self.shared.handle.keep_alive(id).await;
+        let renewed = self.shared.keyspace.keep_alive(id).await;
         // A TTL of 0 means that the lease does not exist.
         let ttl = renewed.map_err(error::from_host_error)?.unwrap_or(0);
         Ok(LeaseKeepAliveResponse { header, id: id.0, ttl })
@@ -251,7 +251,7 @@ impl LeaseService {
 
     /// Fails unless the user may write every key that is attached to the lease.
     async fn require_renewable(&self, identity: UserIdentity, id: LeaseId) -> Result<(), Status> {
-        let published = self.shared.handle.published();
+        let published = self.shared.keyspace.published();
         let is_root = published.auth.check_root(identity.user()).is_ok();
         if is_root || self.renewal_permits.contains(&published, &identity, id) {
             return Ok(());

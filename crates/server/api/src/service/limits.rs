@@ -36,7 +36,7 @@ impl LimitsService {
     }
 
     fn current_limits(&self) -> LimitsResponse {
-        let limits = self.shared.handle.published().limits().list();
+        let limits = self.shared.keyspace.published().limits().list();
         // Drop this member's counters for limits that no longer exist.
         self.shared.tenants.retain(&limits);
         let mut response = LimitsResponse::default();
@@ -62,7 +62,7 @@ impl LimitsService {
         }
         let header = self.shared.identify(caller).await?.header();
         let command = Command { header, ..state::OwnCommand::ChangeLimits(change.clone()).into() };
-        let failure = match self.shared.handle.write(command).await {
+        let failure = match self.shared.keyspace.write(command).await {
             Ok(_) => return Ok(()),
             Err(WriteError::Rejected(rejection)) => {
                 return Err(error::from_write_rejection(rejection));

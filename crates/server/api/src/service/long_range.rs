@@ -62,7 +62,7 @@ impl KvService {
         // time out and release the view. A separate task therefore holds the view.
         let task = tokio::spawn(async move {
             let _view_memory = view_memory;
-            let result = service.shared.handle.with_view(service.send_remainder(
+            let result = service.shared.keyspace.with_view(service.send_remainder(
                 flow,
                 remainder,
                 &sender,
@@ -72,7 +72,7 @@ impl KvService {
                 warn!("error" = status.message(), "failed to send range to client");
             })
         });
-        Ok(SplicedRange::begun(first, bytes, stream_from_task(task, chunks)))
+        Ok(SplicedRange::partial(first, bytes, stream_from_task(task, chunks)))
     }
 
     /// Returns the key that identifies the caller in the fair queue for reads. The caller is
@@ -103,7 +103,7 @@ impl KvService {
             let (permit, _grant) =
                 self.shared.reserve_for_long_read(flow, permit, Purpose::Answer, bytes).await?;
             let chunk;
-            let read = self.shared.handle.read_on(move || {
+            let read = self.shared.keyspace.read_next(move || {
                 let _permit = permit;
                 remainder.read(CHUNK_BYTES)
             });

@@ -52,7 +52,7 @@ impl MaintenanceService {
     ) -> Result<StatusResponse, Status> {
         // Read the published state first, so that the reported applied index never exceeds the
         // commit index.
-        let published = self.shared.handle.published();
+        let published = self.shared.keyspace.published();
         let status = self.shared.handle.status().await.map_err(error::from_host_error)?.consensus;
         let (size, in_use) = self.db_sizes(&published);
         let mut errors = errors(status.leader, &published);
@@ -100,7 +100,7 @@ impl MaintenanceService {
     ) -> Result<DefragmentResponse, Status> {
         info!("starting defragment");
         let start = Instant::now();
-        let (previous_size, previous_in_use) = self.db_sizes(&self.shared.handle.published());
+        let (previous_size, previous_in_use) = self.db_sizes(&self.shared.keyspace.published());
         info!(
             "current-db-size-bytes" = previous_size,
             "current-db-size" = format_size(previous_size),
@@ -116,7 +116,7 @@ impl MaintenanceService {
             Err(error) => Err(error::from_host_error(error)),
         }
         .inspect_err(|status| warn!("error" = status.message(), "failed to defragment"))?;
-        let (size, in_use) = self.db_sizes(&self.shared.handle.published());
+        let (size, in_use) = self.db_sizes(&self.shared.keyspace.published());
         info!(
             "current-db-size-bytes-diff" = saturating_i64(size) - saturating_i64(previous_size),
             "current-db-size-bytes" = size,
@@ -168,7 +168,10 @@ impl MaintenanceService {
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
         let (handle, revision) = (self.shared.handle.clone(), Revision(request.revision));
-        self.hash_response(async move { handle.hash(handle.identity().node, revision).await }).await
+        self.hash_response(
+            async move { handle.keyspace().hash(handle.identity().node, revision).await },
+        )
+        .await
     }
 
     /// Like [`hash_kv`](Self::hash_kv), but reads only the data that has changed since the previous
@@ -179,7 +182,7 @@ impl MaintenanceService {
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
         let (handle, revision) = (self.shared.handle.clone(), Revision(request.revision));
-        self.hash_response(async move { handle.cached_hash(revision).await }).await
+        self.hash_response(async move { handle.keyspace().cached_hash(revision).await }).await
     }
 
     async fn hash_response(
@@ -212,7 +215,12 @@ impl MaintenanceService {
         }
         let target = Some(request.target_id).filter(|id| *id != 0).map(NodeId);
         let target = target.ok_or_else(error::bad_leader_transferee)?;
-        self.shared.handle.transfer(target).await.map_err(error::from_transfer_error)?;
+        self.shared
+            .handle
+            .cluster()
+            .transfer_leader(target)
+            .await
+            .map_err(error::from_transfer_error)?;
         Ok(MoveLeaderResponse::default())
     }
 }

@@ -9,7 +9,7 @@ use proto::migratepb::{
     ReopenResponse, StatusRequest, StatusResponse,
 };
 use services::Caller;
-use state::open::ClusterTransition;
+use state::mixed::ClusterTransition;
 use state::{Refusal, Version};
 use tokio::time::timeout;
 use tonic::Status;
@@ -39,7 +39,7 @@ impl MigrateService {
             debug!("the status of the migration may be out of date");
         }
         // Query each member for the server binary that it runs, such as `etcdd` or `etcd 3.5.33`.
-        let binaries = self.shared.handle.programs().await.into_iter();
+        let binaries = self.shared.handle.cluster().server_names().await.into_iter();
         let mut response = StatusResponse::default();
         response.members = binaries.map(|(id, name)| MemberProgram::named(id.0, &name)).collect();
         response.open_for = self.shared.policy().allowed_etcd_version.map(format_major_minor);
@@ -53,10 +53,11 @@ impl MigrateService {
         request: HashRequest,
     ) -> Result<HashResponse, Status> {
         let (id, revision) = (NodeId(request.member_id), Revision(request.revision));
-        if !self.shared.handle.peek(|state| state.members.current.contains_key(&id)) {
+        if !self.shared.handle.cluster().peek(|state| state.members.current.contains_key(&id)) {
             return Err(error::member_not_found());
         }
-        let hashed = self.shared.handle.hash(id, revision).await.map_err(error::from_read_error)?;
+        let hashed =
+            self.shared.keyspace.hash(id, revision).await.map_err(error::from_read_error)?;
         let mut response = HashResponse::default();
         (response.header, response.hash) = (Some(self.shared.header()), hashed.hash);
         (response.compacted, response.newest) = (hashed.compacted.0, hashed.newest.0);
@@ -101,7 +102,7 @@ impl MigrateService {
     }
 
     async fn migrate(&self, transition: ClusterTransition) -> Result<(), Status> {
-        match self.shared.handle.migrate(transition).await {
+        match self.shared.handle.cluster().migrate(transition).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(reasons)) => Err(Status::failed_precondition(reasons.join("; "))),
             // `Unsupported` normally maps to `unknown method`, from which the client would conclude

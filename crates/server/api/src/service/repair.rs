@@ -26,12 +26,12 @@ impl RepairService {
             return Err(error::not_capable());
         }
         let id = NodeId(request.id);
-        if !self.shared.handle.published().members.current.contains_key(&id) {
+        if !self.shared.handle.cluster().published().members.current.contains_key(&id) {
             return Err(error::from_host_error(Refusal::MemberNotFound.into()));
         }
         let to_status =
             |cause| Status::failed_precondition(format!("etcdd: cannot repair {cause}"));
-        self.shared.handle.repair_member(id).await.map_err(to_status)?;
+        self.shared.handle.cluster().repair_member(id).await.map_err(to_status)?;
         Ok(MemberRepairResponse { header: Some(self.shared.header_without_revision()) })
     }
 }

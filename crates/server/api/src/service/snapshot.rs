@@ -71,7 +71,7 @@ impl SnapshotService {
         let pacer = Arc::clone(self.shared.handle.pace());
         let send = move |state: &_| send_snapshot_file(state, &sender, &pacer);
         let read = async {
-            let result = self.shared.handle.read(send).await;
+            let result = self.shared.keyspace.read(send).await;
             result
                 .map_err(error::from_read_error)?
                 .map_err(|error| Status::unknown(error.to_string()))

@@ -23,7 +23,7 @@ impl UpgradeService {
         _: &Caller,
         _: StatusRequest,
     ) -> Result<StatusResponse, Status> {
-        let status = self.shared.handle.upgrade(UpgradeAction::Status).await;
+        let status = self.shared.handle.cluster().upgrade(UpgradeAction::Status).await;
         let mut status = status.map_err(error::from_host_error)?;
         status.header = Some(self.shared.header());
         Ok(status)
@@ -37,6 +37,7 @@ impl UpgradeService {
         let status = self
             .shared
             .handle
+            .cluster()
             .upgrade(UpgradeAction::Finish)
             .await
             .map_err(error::from_host_error)?;

@@ -23,7 +23,7 @@ use proto::etcdserverpb::{
 use proto::{ApplyRule, Reason};
 use services::Caller;
 use state::auth::{self, Auth};
-use state::{Command, Verdict};
+use state::{Command, Outcome};
 use tonic::Status;
 use tracing::{info, warn};
 
@@ -95,7 +95,7 @@ impl AuthService {
         // No permission is needed, but as in etcd, an invalid token is an error.
         self.shared.identify(caller).await?;
         self.shared.linearize().await?;
-        let published = self.shared.handle.published();
+        let published = self.shared.keyspace.published();
         Ok(AuthStatusResponse {
             header: Some(self.shared.header()),
             enabled: published.auth.is_enabled(),
@@ -114,9 +114,9 @@ impl AuthService {
         let AuthenticateRequest { name, password } = request;
         let password = Password::new(password);
         loop {
-            let revision = self.shared.handle.published().auth.revision();
+            let revision = self.shared.keyspace.published().auth.revision();
             if let Err(status) = self.shared.check_password(caller, &name, &password).await {
-                if self.shared.handle.published().auth.is_enabled() {
+                if self.shared.keyspace.published().auth.is_enabled() {
                     // etcd logs this error with the prefix `auth:`, not with the one that clients
                     // see.
                     let error = status.message().replace("etcdserver: ", "auth: ");
@@ -125,7 +125,7 @@ impl AuthService {
                 return Err(status);
             }
             let token = self.shared.create_token(caller, &name, revision).await?;
-            if self.shared.handle.published().auth.revision() == revision {
+            if self.shared.keyspace.published().auth.revision() == revision {
                 return Ok(AuthenticateResponse { header: Some(self.shared.header()), token });
             }
             info!("revision when password checked became stale; retrying");
@@ -164,7 +164,12 @@ impl AuthService {
             .err()
             .is_none_or(|status| Reason::of(status.message()) == Reason::UserNotFound)
         {
-            self.shared.handle.revoke_unlisted(&name).await.map_err(error::from_host_error)?;
+            self.shared
+                .handle
+                .cluster()
+                .revoke_unlisted(&name)
+                .await
+                .map_err(error::from_host_error)?;
         }
         deleted?;
         Ok(AuthUserDeleteResponse { header: Some(self.shared.header()) })
@@ -267,13 +272,15 @@ impl AuthService {
     async fn check_member_versions(&self) -> Result<(), Status> {
         // A member may have just been added through another member.
         self.shared.linearize().await?;
-        if self.shared.handle.peek(|state| state.auth.is_enabled()) {
+        if self.shared.keyspace.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
-        let (binaries, rule) =
-            (self.shared.handle.programs().await, ApplyRule::PermissionsInTransactions);
+        let (binaries, rule) = (
+            self.shared.handle.cluster().server_names().await,
+            ApplyRule::PermissionsInTransactions,
+        );
         // Look for a member whose etcd release lacks some of the permission checks in transactions.
-        if let Some((member, release)) = self.shared.handle.etcd_without(rule) {
+        if let Some((member, release)) = self.shared.handle.cluster().find_etcd_without(rule) {
             return Err(error::outdated_etcd(member, release, rule));
         }
         match binaries.into_iter().find(|(_, binary)| binary == UNREACHABLE) {
@@ -283,16 +290,16 @@ impl AuthService {
     }
 
     /// Proposes a command that changes users or roles. The state machine checks the caller's
-    /// permission, and returns the command's result as a [`Verdict`].
+    /// permission, and returns the command's result as a [`Outcome`].
     async fn propose_auth_change(&self, caller: &Caller, command: Command) -> Result<(), Status> {
         // In a cluster with its own CA, require a root certificate while authentication is
         // disabled. Otherwise any client could make itself root.
-        if self.shared.has_own_ca && !self.shared.handle.published().auth.is_enabled() {
+        if self.shared.has_own_ca && !self.shared.keyspace.published().auth.is_enabled() {
             self.shared.require_verified_root(caller).await?;
         }
         let header = self.shared.identify(caller).await?.header();
         match self.shared.propose_fairly(caller, Command { header, ..command }).await? {
-            Verdict::Done => Ok(()),
+            Outcome::Done => Ok(()),
             outcome => panic!(
                 "a change of users or roles must result in `Done`, but resulted in {outcome:?}"
             ),
@@ -307,7 +314,7 @@ impl AuthService {
     ) -> Result<T, Status> {
         let identity = self.shared.identify(caller).await?;
         self.shared.linearize().await?;
-        let result = query(&self.shared.handle.published().auth, identity.user());
+        let result = query(&self.shared.keyspace.published().auth, identity.user());
         result.map_err(|refusal| error::from_refusal(refusal.into()))
     }
 

@@ -2,7 +2,7 @@
 //! [`V2Session`] that executes the request. All permission checks are in `permissions.rs`.
 //!
 //! Reads run on [`Published`], an immutable view of the applied state. Writes are proposed through
-//! Raft, and the state machine returns each result as a [`Verdict`].
+//! Raft, and the state machine returns each result as a [`Outcome`].
 
 mod audited;
 mod permissions;
@@ -22,9 +22,9 @@ use services::v2::{
     Session, Statistics, Store, Suffix,
 };
 use services::{Caller, async_trait};
-use state::open::Forbidden;
+use state::mixed::Forbidden;
 use state::read::ReadBudget;
-use state::{Command, Published, Verdict};
+use state::{Command, Outcome, Published};
 use tokio::time::timeout;
 use units::NodeId;
 
@@ -78,7 +78,7 @@ impl MemberV2Store {
 impl Store for MemberV2Store {
     fn position(&self) -> Position {
         let handle = &self.0.shared.handle;
-        let applied = handle.peek(|state| state.applied);
+        let applied = handle.cluster().peek(|state| state.applied);
         let mut position = Position::default();
         position.cluster_id = handle.identity().cluster.0;
         (position.raft_index, position.raft_term) = (applied.index.0, applied.term.0);
@@ -125,7 +125,7 @@ impl Session for V2Session {
             ..state::OwnCommand::V2(request.clone()).into()
         };
         match self.store.shared.propose_fairly(&self.caller, command).await? {
-            Verdict::V2(result) => Ok((*result)?),
+            Outcome::V2(result) => Ok((*result)?),
             _ => Err(error::response_dropped().into()),
         }
     }
@@ -183,7 +183,8 @@ impl Session for V2Session {
         stats.writes = shared.read_inline(|state| {
             read_if_permitted(state, user, |store| Ok(store.counters().clone()))
         })?;
-        let (leader_status, members) = (handle.leading(), Arc::clone(&handle.published().members));
+        let (leader_status, members) =
+            (handle.cluster().leader_status(), Arc::clone(&handle.cluster().published().members));
         stats.id = handle.identity().node.0;
         stats.name.clone_from(&handle.config().name);
         stats.started = Some(*started);
@@ -201,7 +202,7 @@ impl Session for V2Session {
     async fn probe_peers(&self) -> Vec<Probes> {
         let shared = &self.store.shared;
         let mut peers: Vec<NodeId> =
-            shared.handle.peek(|state| state.members.current.keys().copied().collect());
+            shared.handle.cluster().peek(|state| state.members.current.keys().copied().collect());
         peers.retain(|id| *id != shared.handle.identity().node);
         let pings: Vec<_> = peers.iter().map(|id| round_trip_ms(shared, *id)).collect();
         let round_trips = join_all(pings).await;
@@ -236,7 +237,9 @@ impl Session for V2Session {
 /// timeout.
 async fn round_trip_ms(shared: &ApiContext, peer: NodeId) -> Option<f64> {
     let start = Instant::now();
-    timeout(shared.options.election_timeout, shared.handle.version(peer)).await.ok()??;
+    timeout(shared.options.election_timeout, shared.handle.cluster().version(peer))
+        .await
+        .ok()??;
     Some(start.elapsed().as_secs_f64() * 1e3)
 }
 

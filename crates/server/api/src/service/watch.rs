@@ -1,7 +1,7 @@
 //! The `etcdserverpb.Watch` service, which streams key changes to clients.
 //!
 //! Each stream checks its client's requests, and forwards them to the watch hub, which tracks all
-//! watchers of the member. The stream encodes the hub's responses in chunks ([`WatchPiece`]), as
+//! watchers of the member. The stream encodes the hub's responses in chunks ([`WatchChunk`]), as
 //! fast as the client reads them.
 //!
 //! Besides responses, the hub sends two other items:
@@ -30,7 +30,7 @@ use proto::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
 use scheduler::fair::ClientFlow;
 use services::refusal::NO_WATCHER;
-use services::{Caller, Messages, PayloadKind, Unsent, WatchPiece};
+use services::{Caller, Messages, PayloadKind, Unsent, WatchChunk};
 use state::Published;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -94,7 +94,7 @@ impl WatchService {
         &self,
         caller: &Caller,
         requests: Messages<WatchRequest>,
-    ) -> Result<Messages<WatchPiece>, Status> {
+    ) -> Result<Messages<WatchChunk>, Status> {
         let mut close_signal = self.shared.terminator.signal_for(caller);
         let diverted = self.shared.diversion.divert_stream(Method::WatchWatch, caller);
         let stop_delay = self.shared.terminator.stop_delay;
@@ -116,7 +116,7 @@ impl WatchService {
             flow: self.shared.queues.flow(caller, ""),
             close_signal: PollOnWake::new(close_signal.boxed()),
             requests: Some(PollOnWake::new(requests)),
-            hub_stream: self.shared.handle.watch().map_err(error::from_host_error)?,
+            hub_stream: self.shared.keyspace.watch().map_err(error::from_host_error)?,
             watchers: StreamWatchers::new(&self.shared.activity, &caller.connection),
             reservations: WatcherReservations::default(),
             permissions: WatcherPermissions::default(),
@@ -154,11 +154,11 @@ async fn authorize_watcher(
     request: &WatchCreateRequest,
 ) -> Result<UserIdentity, Status> {
     // Skip the check for a negative start revision, which the hub rejects with a different error.
-    if request.start_revision < 0 || !shared.handle.published().auth.is_enabled() {
+    if request.start_revision < 0 || !shared.keyspace.published().auth.is_enabled() {
         return Ok(UserIdentity::default());
     }
     let identity = shared.identify(caller).await?;
-    WatchedRange::of(request).check(&shared.handle.published().auth, identity.caller())?;
+    WatchedRange::of(request).check(&shared.keyspace.published().auth, identity.caller())?;
     Ok(identity)
 }
 
@@ -206,7 +206,7 @@ impl WatchSession {
     /// Returns the next chunk, or the error that ends the stream. A stream never ends without an
     /// error, because the Go client would then cancel all its watches, whereas it resumes them
     /// after [`Code::Unavailable`](tonic::Code).
-    async fn next(&mut self, limits: EncodeLimits) -> Result<WatchPiece, Status> {
+    async fn next(&mut self, limits: EncodeLimits) -> Result<WatchChunk, Status> {
         // The client is ready for the next chunk, so it has received most of the previous one.
         self.unsent = None;
         if self.bytes_since_yield >= YIELD_AFTER_BYTES || self.time_since_yield >= YIELD_AFTER_TIME
@@ -294,10 +294,10 @@ impl WatchSession {
             |state: &Published| !state.auth.is_enabled() || state.snapshot.revision() >= revision;
         let is_current =
             |state: &Published| is_checkable(state) && !self.permissions.needs_check(&state.auth);
-        if self.shared.handle.peek(is_current) {
+        if self.shared.keyspace.peek(is_current) {
             return Ok(());
         }
-        let mut published = self.shared.handle.watch_published();
+        let mut published = self.shared.keyspace.watch_published();
         let wait = async { published.wait_for(|state| is_checkable(state)).await.is_ok() };
         if Box::pin(timeout(PUBLICATION_WAIT, wait)).await == Ok(false) {
             return Err(error::stopped());
@@ -307,7 +307,7 @@ impl WatchSession {
 
     /// Denies the watchers whose user has lost the permission. Fails if that ends the stream.
     fn check_permissions(&mut self) -> Result<(), Status> {
-        let auth = self.shared.handle.peek(|state| Arc::clone(&state.auth));
+        let auth = self.shared.keyspace.peek(|state| Arc::clone(&state.auth));
         if !self.permissions.needs_check(&auth) {
             return Ok(());
         }
@@ -440,7 +440,7 @@ impl WatchSession {
         &mut self,
         (encoder, kind, encode_time): (WatchEncoder, WatchResponseKind, Duration),
         limits: EncodeLimits,
-    ) -> Result<WatchPiece, Status> {
+    ) -> Result<WatchChunk, Status> {
         let (handle, connection) = (&self.shared.handle, &self.caller.connection);
         connection.budget.to_send(PayloadKind::Changes).await;
         let (start, id) = (Instant::now(), WatchId(encoder.watch_id()));
@@ -459,7 +459,7 @@ impl WatchSession {
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
             // Few engine lookups are needed, so read on the current thread.
-            handle.glance(read).map_err(error::from_host_error)
+            handle.keyspace().read_inline(read).map_err(error::from_host_error)
         };
         let (chunk, rest) = encoded?.ok_or_else(|| {
             Status::unavailable(

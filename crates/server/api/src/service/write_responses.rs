@@ -58,7 +58,8 @@ impl KvService {
         }
         // Compute upper bounds for the multi-key and the single-key operations, without accessing
         // the disk.
-        let range_bytes = self.shared.handle.peek(|state| read::response_bytes_max(state, request));
+        let range_bytes =
+            self.shared.keyspace.peek(|state| read::response_bytes_max(state, request));
         let single_key_bytes = self.record_bytes_max() * reads as u64;
         let estimate = if reads > UNMEASURED_READS_MAX {
             range_bytes.max(single_key_bytes)
@@ -82,7 +83,7 @@ impl KvService {
     /// Returns an upper bound on the size of one record: no record is larger than the database or
     /// than a request.
     fn record_bytes_max(&self) -> u64 {
-        self.shared.handle.peek(Published::size).min(self.shared.options.request_bytes_max as u64)
+        self.shared.keyspace.peek(Published::size).min(self.shared.options.request_bytes_max as u64)
     }
 
     /// Adds `bytes` to the total of unmeasured responses. Returns `None` if the total would be too

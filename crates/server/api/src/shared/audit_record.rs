@@ -86,7 +86,7 @@ impl<'a> AuditRecord<'a> {
             // Resolve the user now, because the call may invalidate its own token.
             None => shared.identify_without_waiting(caller),
         };
-        let revision = || shared.handle.peek(|state| state.snapshot.revision().0);
+        let revision = || shared.keyspace.peek(|state| state.snapshot.revision().0);
         let revision_before = subject.revoked_lease.map_or(0, |_| revision());
         Box::new(Self {
             revision_before,
@@ -126,7 +126,7 @@ impl<'a> AuditRecord<'a> {
 
     fn record_success(&mut self, response: &dyn Any) {
         self.result = CallResult::Ok;
-        let current_revision = || self.shared.handle.peek(|state| state.snapshot.revision().0);
+        let current_revision = || self.shared.keyspace.peek(|state| state.snapshot.revision().0);
         self.revision =
             Some(header_of(response).map_or_else(current_revision, |header| header.revision));
         let subject = &mut self.subject;
@@ -167,7 +167,7 @@ impl<'a> AuditRecord<'a> {
     /// creates no revision, so its response contains one that another write or a lease expiry
     /// created.
     fn revocation_created_revision(&self, lease: i64, revision: i64) -> bool {
-        let state = self.shared.handle.published();
+        let state = self.shared.keyspace.published();
         // If the engine read fails, the member stops. In that case, do not attribute the revision
         // to this call.
         revision > self.revision_before
@@ -216,7 +216,7 @@ impl<'a> AuditRecord<'a> {
         self.result == CallResult::Ok
             || field == "target_user" && self.shared.has_user(name)
             || field == "role"
-                && self.shared.handle.peek(|state| state.auth.roles().any(|role| role == name))
+                && self.shared.keyspace.peek(|state| state.auth.roles().any(|role| role == name))
     }
 
     /// Returns whether the call was rejected, and so had no effect. A canceled call counts as
@@ -226,7 +226,9 @@ impl<'a> AuditRecord<'a> {
         match self.result {
             CallResult::Ok => false,
             CallResult::Denied | CallResult::Failed => true,
-            CallResult::Unknown => !self.shared.handle.peek(|state| self.is_permitted(&state.auth)),
+            CallResult::Unknown => {
+                !self.shared.keyspace.peek(|state| self.is_permitted(&state.auth))
+            }
         }
     }
 

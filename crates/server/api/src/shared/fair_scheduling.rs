@@ -14,7 +14,7 @@
 //!
 //! Each read is a closure that runs on [`Published`], an immutable view of the applied state. It
 //! can fail with a [`Refusal`] (the request is rejected) or a [`Fault`] (a disk or data error). A
-//! proposal returns the command's result as a [`Verdict`].
+//! proposal returns the command's result as a [`Outcome`].
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use prost::Message;
 use scheduler::fair::ClientFlow;
 use services::Caller;
 use state::read::ReadBudget;
-use state::{Command, Fault, Published, RESPONSE_BYTES_MAX, Refusal, Verdict};
+use state::{Command, Fault, Outcome, Published, RESPONSE_BYTES_MAX, Refusal};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -104,7 +104,7 @@ impl ApiContext {
         &self,
         caller: &Caller,
         command: Command,
-    ) -> impl Future<Output = Result<Verdict, Status>> + Send {
+    ) -> impl Future<Output = Result<Outcome, Status>> + Send {
         let bytes = match usize::try_from(state::cost(&command)) {
             Ok(0) | Err(_) => command.encoded_len(),
             Ok(stored_bytes) => stored_bytes,
@@ -227,7 +227,7 @@ impl ApiContext {
         &self,
         permit: QueuePermit,
         command: Command,
-    ) -> impl Future<Output = Result<Verdict, Status>> + Send {
+    ) -> impl Future<Output = Result<Outcome, Status>> + Send {
         let start = Instant::now();
         self.propose(command).inspect(move |outcome| {
             if outcome.is_ok() {
@@ -241,7 +241,7 @@ impl ApiContext {
         flow: ClientFlow,
         weight: usize,
         command: Command,
-    ) -> Result<Verdict, Status> {
+    ) -> Result<Outcome, Status> {
         let proposed = async {
             let permit = self.queues.proposals.acquire(flow, weight).await;
             self.propose_with_permit(permit.ok_or_else(error::too_many_requests)?, command).await

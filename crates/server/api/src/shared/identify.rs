@@ -63,7 +63,7 @@ impl ApiContext {
     /// Fails if the call has an invalid token. A call without credentials succeeds, and has no
     /// user.
     pub(crate) async fn identify(&self, caller: &Caller) -> Result<UserIdentity, Status> {
-        if !self.handle.peek(|state| state.auth.is_enabled()) {
+        if !self.keyspace.peek(|state| state.auth.is_enabled()) {
             return Ok(UserIdentity::default());
         }
         // Boxed, so that the futures of all calls stay small if authentication is disabled.
@@ -79,7 +79,7 @@ impl ApiContext {
     /// Counts a call against its user's rate limit. This ignores invalid credentials. The call's
     /// handler reports them later, so that errors are returned in the same order as in etcd.
     pub(crate) async fn check_caller_rate(&self, caller: &Caller) -> Result<(), Status> {
-        if !self.handle.peek(|state| state.auth.is_enabled()) {
+        if !self.keyspace.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
         let user = self.identify_user(caller).await.ok().and_then(|identity| identity.user);
@@ -110,14 +110,15 @@ impl ApiContext {
         if let Some(holder) = caller.connection.budget.holder() {
             holder.set_user(&user);
         }
-        let revision = claimed_revision.unwrap_or_else(|| self.handle.published().auth.revision());
+        let revision =
+            claimed_revision.unwrap_or_else(|| self.keyspace.published().auth.revision());
         Ok(UserIdentity { user: Some(user), revision })
     }
 
     /// Rejects a token from an auth revision that the cluster has not reached. Such a token was
     /// issued before a restore, and its user name may belong to a different user by now.
     async fn require_auth_revision(&self, revision: u64) -> Result<(), Status> {
-        let is_reached = || self.handle.peek(|state| state.auth.revision() >= revision);
+        let is_reached = || self.keyspace.peek(|state| state.auth.revision() >= revision);
         if !is_reached() {
             // This member may just be lagging behind the one that issued the token.
             self.linearize().await?;
@@ -130,7 +131,7 @@ impl ApiContext {
     pub(crate) fn identify_without_waiting(&self, caller: &Caller) -> Option<Arc<str>> {
         match (&caller.token, &self.logins.tokens) {
             _ if self.acts_as_root => Some(auth::ROOT.into()),
-            (Some(token), AuthToken::Simple) => self.handle.user_of(token),
+            (Some(token), AuthToken::Simple) => self.keyspace.user_of(token),
             (Some(token), AuthToken::Jwt(jwt)) => {
                 Some(jwt.verify(token, SystemTime::now())?.user.into())
             }
@@ -144,24 +145,24 @@ impl ApiContext {
     /// Returns an endless stream that yields after users or roles have changed, or authentication
     /// was enabled.
     pub(crate) fn auth_changes(&self) -> BoxStream<'static, ()> {
-        let changes = stream::unfold(self.handle.watch_auth(), async |mut changes| {
+        let changes = stream::unfold(self.keyspace.watch_auth(), async |mut changes| {
             changes.changed().await.ok().map(|()| ((), changes))
         });
         changes.chain(stream::pending()).boxed()
     }
 
     pub(crate) fn has_user(&self, name: &str) -> bool {
-        self.handle.peek(|state| state.auth.roles_of(name, name).is_ok())
+        self.keyspace.peek(|state| state.auth.roles_of(name, name).is_ok())
     }
 
     /// Returns the user that a simple token belongs to.
     async fn simple_token_user(&self, token: &str) -> Result<Arc<str>, Status> {
-        let mut user = self.handle.user_of(token);
+        let mut user = self.keyspace.user_of(token);
         // A simple token in etcd's format contains the index of the entry that precedes its login
         // entry. The login itself may therefore not be applied yet, so catch up and look again.
         if user.is_none() && !self.policy().has_exact_token_index {
             self.linearize().await?;
-            user = self.handle.user_of(token);
+            user = self.keyspace.user_of(token);
         }
         user.ok_or_else(error::invalid_auth_token)
     }
@@ -171,10 +172,10 @@ impl ApiContext {
     async fn wait_for_login(&self, token: &str) -> Result<(), Status> {
         let index = token.split_once('.').and_then(|(_, index)| index.parse().ok());
         let index: u64 = index.ok_or_else(error::invalid_auth_token)?;
-        if self.handle.published().applied.index.0 >= index {
+        if self.handle.cluster().published().applied.index.0 >= index {
             return Ok(());
         }
-        let mut published = self.handle.watch_published();
+        let mut published = self.keyspace.watch_published();
         let applied = published.wait_for(|state| state.applied.index.0 >= index);
         match timeout(self.handle.config().request_timeout, applied).await {
             Ok(Ok(_)) => Ok(()),
@@ -187,7 +188,7 @@ impl ApiContext {
     /// Rejects an anonymous caller, if authentication is enabled.
     pub(crate) async fn require_user(&self, caller: &Caller) -> Result<UserIdentity, Status> {
         let identity = self.identify(caller).await?;
-        if identity.user.is_none() && self.handle.published().auth.is_enabled() {
+        if identity.user.is_none() && self.keyspace.published().auth.is_enabled() {
             return Err(error::user_empty());
         }
         Ok(identity)
@@ -203,7 +204,7 @@ impl ApiContext {
             return self.require_root(caller).await;
         }
         let (identity, auth) =
-            (self.identify(caller).await?, Arc::clone(&self.handle.published().auth));
+            (self.identify(caller).await?, Arc::clone(&self.keyspace.published().auth));
         if auth.is_enabled() {
             return auth
                 .check_root(identity.user())
@@ -227,7 +228,7 @@ impl ApiContext {
     /// Rejects a caller without the `root` role, if authentication is enabled.
     pub(crate) async fn require_root(&self, caller: &Caller) -> Result<(), Status> {
         let identity = self.identify(caller).await?;
-        let permitted = self.handle.published().auth.check_root(identity.user());
+        let permitted = self.keyspace.published().auth.check_root(identity.user());
         permitted.map_err(|refusal| error::from_refusal(refusal.into()))
     }
 }
@@ -236,12 +237,12 @@ impl ApiContext {
     /// Returns whether per-user limits must be checked: at least one user has a limit, and the call
     /// does not come from the member itself.
     pub(crate) fn has_user_limits(&self) -> bool {
-        !self.acts_as_root && self.handle.peek(|state| state.limits().has_user_limits())
+        !self.acts_as_root && self.keyspace.peek(|state| state.limits().has_user_limits())
     }
 
     /// Counts a call against the user's rate limit, and rejects it if the limit is reached.
     pub(crate) fn check_rate(&self, user: &str) -> Result<(), Status> {
-        let limit = self.handle.peek(|state| state.limits().user(user)?.requests_per_second);
+        let limit = self.keyspace.peek(|state| state.limits().user(user)?.requests_per_second);
         limit.map_or(Ok(()), |per_second| self.tenants.admit(user, per_second, Instant::now()))
     }
 
@@ -251,7 +252,7 @@ impl ApiContext {
         if user.is_empty() || self.acts_as_root {
             return Ok(WatcherSlot::default());
         }
-        let limit = self.handle.peek(|state| state.limits().user(user)?.watchers_max);
+        let limit = self.keyspace.peek(|state| state.limits().user(user)?.watchers_max);
         self.tenants.add_watcher(user, limit)
     }
 }

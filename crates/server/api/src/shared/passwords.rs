@@ -22,7 +22,7 @@ impl ApiContext {
         password: &Password,
     ) -> Result<(), Status> {
         let _permit = self.login_permit(caller).await?;
-        let hash = self.handle.published().auth.password(name).cloned();
+        let hash = self.keyspace.published().auth.password(name).cloned();
         let passwords = &self.logins.passwords;
         let matches = match hash {
             Ok(hash) => {

@@ -195,7 +195,7 @@ async fn auth_cannot_be_enabled_while_a_members_version_is_unknown() {
     let id = add_learner(&server).await;
     let message = format!("member {} does not answer", NodeId(id));
     assert_failed_precondition(server.auth().auth_enable(AuthEnableRequest {}).await, &message);
-    assert!(!server.handle.published().auth.is_enabled());
+    assert!(!server.handle.keyspace().published().auth.is_enabled());
     server
         .cluster()
         .member_remove(MemberRemoveRequest { id })

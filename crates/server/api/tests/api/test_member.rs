@@ -12,16 +12,15 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use backend::{MemBackend, MemDisk};
+use budget::Memory;
 use bytes::Buf;
 use gateway::Gateway;
 use grpc::Grpc;
 use host::testing::{ELECTION_TIMEOUT, MockTransportState};
-use host::{
-    Config, Handle, Inbox, MemberComponents, MemberResources, SpaceMonitor, bootstrap, start_with,
-};
+use host::{Config, Inbox, MemberComponents, MemberHandle, SpaceMonitor, bootstrap, start};
 use http_body_util::BodyExt;
 use identity::{AuthToken, Passwords};
-use port::{HttpAccessPolicy, MetricsLevel, Port};
+use port::{Access, MetricsLevel, Port};
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -69,7 +68,7 @@ pub(crate) type ClientPort = Port<Grpc>;
 
 /// A running member: the only voter of its cluster, or a learner in that cluster.
 pub(crate) struct TestMember {
-    pub(crate) handle: Handle,
+    pub(crate) handle: MemberHandle,
     pub(crate) api: Api,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) client_port: ClientPort,
@@ -86,34 +85,25 @@ impl TestMember {
     /// Starts a member whose mock transport reports `peer_binary` as the server that each peer last
     /// ran.
     pub(crate) async fn with_peer_binary(peer_binary: Option<PeerProgram>) -> Self {
-        Self::start(
-            Network::default(),
-            MEMBER,
-            peer_binary,
-            MemberResources::default(),
-            Some(QUOTA_BYTES),
-        )
-        .await
+        Self::start(Network::default(), MEMBER, peer_binary, Memory::unlimited(), Some(QUOTA_BYTES))
+            .await
     }
 
     /// Starts a member with this memory limit and no storage quota.
     pub(crate) async fn with_memory(limit: u64) -> Self {
-        let mut resources = MemberResources::default();
-        resources.memory = budget::Memory::new(limit);
-        Self::start(Network::default(), MEMBER, None, resources, None).await
+        Self::start(Network::default(), MEMBER, None, Memory::new(limit), None).await
     }
 
     /// Starts another member, which must already have been added to this member's cluster.
     pub(crate) async fn start_peer(&self, id: NodeId) -> Self {
-        Self::start(self.network.clone(), id, None, MemberResources::default(), Some(QUOTA_BYTES))
-            .await
+        Self::start(self.network.clone(), id, None, Memory::unlimited(), Some(QUOTA_BYTES)).await
     }
 
     async fn start(
         network: Network,
         id: NodeId,
         peer_binary: Option<PeerProgram>,
-        resources: MemberResources,
+        memory: Memory,
         quota_bytes: Option<u64>,
     ) -> Self {
         let dir = TempDir::new().expect("failed to create a temporary directory");
@@ -141,9 +131,12 @@ impl TestMember {
             inbox,
             space: SpaceMonitor::for_directories(&[]),
             runtime: Runtime::current(),
+            memory,
+            high_water_mark: None,
+            removal_claims: None,
         };
         let config = config(id, dir.path().join("snapshots"), quota_bytes);
-        let handle = start_with(components, config, peers, resources).expect("failed to start");
+        let handle = start(components, config, peers).expect("failed to start");
         within("the member", handle.ready()).await.expect("the member stopped");
         let stopping = watch::Sender::new(false);
         let options = Options {
@@ -159,13 +152,13 @@ impl TestMember {
             uses_client_certs: true,
         };
         let api = Api::new(handle.clone(), options, logins, stopping.subscribe());
-        let api = api.with_locks(concurrency::with_locks_and_elections);
+        let api = api.with_locks(concurrency::over);
         let mut port_options =
             port::Options::new(options.message_bytes_max(), stopping.subscribe());
         (port_options.metrics, port_options.hooks) = (MetricsLevel::Extensive, api.hooks());
         let calls = Grpc::new(api.services(), port_options);
-        let port = Port::new(calls.clone(), HttpAccessPolicy::default())
-            .with_front_end(Gateway::new(calls.clone()));
+        let port =
+            Port::new(calls.clone(), Access::default()).with_front_end(Gateway::new(calls.clone()));
         let api = api.with_metrics(move |page| calls.write_metrics(page));
         Self {
             handle,
@@ -221,7 +214,7 @@ impl TestMember {
         description: &str,
         condition: impl Fn(&Published) -> bool,
     ) {
-        let mut published = self.handle.watch_published();
+        let mut published = self.handle.keyspace().watch_published();
         drop(
             within(description, published.wait_for(|state| condition(state)))
                 .await

@@ -59,7 +59,7 @@ impl CurrentSchedule {
         // Access to the temporary directory may hang. Continue after a timeout, because the
         // schedule then reports the problem.
         _ = timeout(pilot.config.request_timeout(), self.clone().clean_up(pilot.clone())).await;
-        let mut changes = pilot.handle.watch_cluster();
+        let mut changes = pilot.handle.cluster().watch_changes();
         loop {
             let config = effective_backup_config(&pilot);
             let schedule = config.clone().map(|config| BackupScheduler::new(&pilot, config));
@@ -127,7 +127,7 @@ pub(crate) async fn backups_older_than(
     period: Duration,
 ) -> Result<Vec<Manifest>, BackupTaskError> {
     let settings = [("backup-target".to_owned(), target.to_owned())].into();
-    let config = pilot.config.with_live_settings(&settings)?.cluster.autopilot.backups;
+    let config = pilot.config.with_live_settings(&settings)?.autopilot.backups;
     let config = config.ok_or(BackupTaskError::EmptyTarget)?;
     let listed =
         run_on_thread(async move || Ok(backup::older_than(&open(&config)?, period).await?));
@@ -142,5 +142,5 @@ fn effective_backup_config(pilot: &Pilot) -> Option<BackupConfig> {
         warn!("error" = %error, "ignoring the shared backup settings");
         (*pilot.config).clone()
     });
-    config.cluster.autopilot.backups.filter(|backups| backups.saves)
+    config.autopilot.backups.filter(|backups| backups.saves)
 }

@@ -86,7 +86,7 @@ pub(super) fn check_recorded_mount(
 /// host's certificates and configuration) if there is one, because it survives the loss of the data
 /// directory.
 fn record_dir(pilot: &Pilot) -> MachineDir {
-    pilot.machine_dir().unwrap_or_else(|_| MachineDir(pilot.config.data_dir.join("member")))
+    pilot.machine_dir().unwrap_or_else(|_| MachineDir(pilot.config.storage.data_dir.join("member")))
 }
 
 /// Returns the mount points in a file in `fstab` format, or `None` if it cannot be read.

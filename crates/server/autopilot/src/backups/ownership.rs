@@ -20,7 +20,8 @@ use crate::pilot::Pilot;
 /// first member that can save backups takes over. Voters are preferred, because they have the CA
 /// keys. A member whose last attempt failed keeps retrying.
 pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
-    let (leader_status, own_id) = (pilot.handle.leading(), pilot.handle.identity().node);
+    let (leader_status, own_id) =
+        (pilot.handle.cluster().leader_status(), pilot.handle.identity().node);
     let Some(leader) = leader_status.leadership.leader.filter(|leader| *leader != own_id) else {
         // There is no other known leader, so save only if this member is an established leader.
         return leader_status.ready;
@@ -30,7 +31,7 @@ pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
         _ => None,
     };
     let request = PeerRequest::ReconcilerSettings(());
-    if pilot.handle.query_member(leader, request).await.as_ref().and_then(saves_backups)
+    if pilot.handle.cluster().query_member(leader, request).await.as_ref().and_then(saves_backups)
         != Some(false)
     {
         return false;
@@ -48,7 +49,7 @@ pub(super) fn newest_own_backup<'a>(
     pilot: &Pilot,
     overview: &'a StoreOverview,
 ) -> Result<Option<&'a Manifest>, BackupTaskError> {
-    let ledger = pilot.handle.published().backup_ledger()?;
+    let ledger = pilot.keyspace.data.published().backup_ledger()?;
     let own_provenance = provenance(pilot);
     let is_own = |backup: &&Manifest| match own_provenance.timeline.compare(backup.timeline()) {
         TimelineRelation::Same => {

@@ -20,7 +20,7 @@ pub(super) const TARGET_PROBLEM_KINDS: [BackupProblemKind; 2] =
 /// Clears all recorded problems of the given `kinds`, and then records `problem`, if there is one.
 /// Logs `problem` unless one of its kind was already recorded.
 pub(super) fn set(pilot: &Pilot, kinds: &[BackupProblemKind], problem: Option<BackupProblem>) {
-    let mut problems = pilot.runtime.backup_problems.lock();
+    let mut problems = pilot.keyspace.backup_problems.lock();
     let is_known = |new: &BackupProblem| problems.iter().any(|entry| entry.reason == new.reason);
     problem.iter().filter(|entry| !is_known(entry)).for_each(|problem| log(pilot, problem));
     problems.retain(|entry| kinds.iter().all(|reason| reason.name() != entry.reason));
@@ -53,11 +53,12 @@ pub(super) fn log(pilot: &Pilot, problem: &BackupProblem) {
     warn!("reason" = evidence, "remedy" = remedy, "{summary}");
     pilot
         .handle
+        .cluster()
         .record_incident(&Incident::Backup(summary.to_owned()), &format!("{evidence}; {remedy}"));
 }
 
 pub(super) fn write_metrics(pilot: &Pilot, page: &mut Page) {
-    let problems = pilot.runtime.backup_problems.lock();
+    let problems = pilot.keyspace.backup_problems.lock();
     for reason in BackupProblemKind::ALL.map(BackupProblemKind::name) {
         let is_present = problems.iter().any(|problem| problem.reason == reason);
         page.add("etcdd_backup_blocked", &[("reason", reason)], is_present);

@@ -124,22 +124,21 @@ pub async fn restore(
     stores: &ChosenStores,
     bootstrap_members: &[Member],
 ) -> Result<(), BackupTaskError> {
-    let (backups, stores) = (
-        config.cluster.autopilot.backups.clone().ok_or(BackupTaskError::NoTarget)?,
-        stores.clone(),
-    );
-    let (root, scratch) = (config.data_dir.clone(), config.data_dir.join("restoring"));
+    let (backups, stores) =
+        (config.autopilot.backups.clone().ok_or(BackupTaskError::NoTarget)?, stores.clone());
+    let (root, scratch) =
+        (config.storage.data_dir.clone(), config.storage.data_dir.join("restoring"));
     // The real names need not be unique, so use placeholders. Each member publishes its own name
     // when it starts.
     let placeholder_name = |member: &Member| pki::hash(member.peer_urls.concat());
     let initial_cluster = bootstrap_members.iter().flat_map(|member| {
         member.peer_urls.iter().map(move |url| format!("{:.8}={url}", placeholder_name(member)))
     });
-    let own_urls = config.advertise_peer_urls.to_strings();
+    let own_urls = config.peers.advertise_urls.to_strings();
     let mut restore = SnapshotRestore {
         snapshot: scratch.join("snapshot"),
         data_dir: scratch.join("data"),
-        wal_dir: config.wal_dir.clone(),
+        wal_dir: config.storage.wal_dir.clone(),
         name: format!("{:.8}", pki::hash(own_urls.concat())),
         peer_urls: own_urls.join(","),
         cluster: initial_cluster.collect::<Vec<_>>().join(","),
@@ -147,7 +146,7 @@ pub async fn restore(
         skips_hash_check: false,
         bump: None,
     };
-    let settings = config.cluster.autopilot.restore.clone();
+    let settings = config.autopilot.restore.clone();
     let (is_interactive, (stage, stage_receiver)) =
         (settings.is_interactive, watch::channel(String::new()));
     let work = run_on_thread(async move || {

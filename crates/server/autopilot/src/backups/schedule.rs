@@ -95,7 +95,7 @@ impl BackupScheduler {
     pub(super) async fn run(self, services: Services) {
         let handle = &self.pilot.handle;
         let (mut leader_status, retry_delay) =
-            (handle.watch_leading(), RETRY_DELAY_MAX.min(self.config.interval));
+            (handle.cluster().watch_leader_status(), RETRY_DELAY_MAX.min(self.config.interval));
         loop {
             let is_leader = leader_status.borrow_and_update().ready;
             let (scheduler, services) = (self.clone(), services.clone());
@@ -105,7 +105,7 @@ impl BackupScheduler {
             handle.set_saves_backups(outcome.is_ok() && !self.target_state.lock().has_failed);
             let pause = match outcome {
                 Ok(None) => retry_delay / 4,
-                Ok(Some(due_in)) if self.pilot.runtime.backup_problems.lock().is_empty() => due_in,
+                Ok(Some(due_in)) if self.pilot.keyspace.backup_problems.lock().is_empty() => due_in,
                 Ok(Some(due_in)) => due_in.min(retry_delay),
                 Err(error) => {
                     self.stats.lock().failures += 1;
@@ -115,7 +115,7 @@ impl BackupScheduler {
                     };
                     warn!("error" = %error, "{summary}");
                     let text = format!("member {} {summary}", handle.identity().node);
-                    handle.record_incident(&Incident::Backup(text), &error.to_string());
+                    handle.cluster().record_incident(&Incident::Backup(text), &error.to_string());
                     retry_delay
                 }
             };
@@ -140,7 +140,7 @@ impl BackupScheduler {
             let reason = "the target hangs, or a backup takes longer than --backup-interval";
             warn!("reason" = reason, "still waiting for --backup-target");
             let text = format!("member {} waits for the target", handle.identity().node);
-            handle.record_incident(&Incident::Backup(text), reason);
+            handle.cluster().record_incident(&Incident::Backup(text), reason);
 
             let config = self.config.clone();
             let running_probe = probe.get_or_insert_with(|| {
@@ -282,8 +282,7 @@ impl BackupScheduler {
     /// Returns how long to delay an overdue backup, if that backup has to be a full one. The delay
     /// keeps full backups from running back to back.
     fn full_backup_delay(&self, newest: &Manifest) -> Option<Duration> {
-        // `peek` reads a field of the applied state.
-        let compacted = self.pilot.handle.peek(|state| state.snapshot.compacted()).0;
+        let compacted = self.pilot.keyspace.data.peek(|state| state.snapshot.compacted()).0;
         let pause = self.target_state.lock().full_backup_delay(
             self.started.elapsed(),
             newest.revision,
@@ -318,7 +317,7 @@ impl BackupScheduler {
             (&saved.backup, saved.backup.describe_kind());
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
-        self.pilot.handle.record_incident(&Incident::Backup(text), &kind);
+        self.pilot.handle.cluster().record_incident(&Incident::Backup(text), &kind);
         if let Some(name) = saved.leaked_recipient {
             warn!("recipient" = name, "saved a backup without the CAs, because a key has leaked");
         }
@@ -382,7 +381,7 @@ impl BackupScheduler {
         let summary = "the backup chain is broken, so a full backup replaces it";
         self.target_state.lock().broken_at = Some(self.started.elapsed());
         warn!("reason" = reason, "{summary}");
-        self.pilot.handle.record_incident(&Incident::Backup(summary.to_owned()), reason);
+        self.pilot.handle.cluster().record_incident(&Incident::Backup(summary.to_owned()), reason);
     }
 }
 

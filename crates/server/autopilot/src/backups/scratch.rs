@@ -58,7 +58,7 @@ pub(super) fn check_space(
         .is_some_and(|target_device| Some(target_device) != device(scratch));
     // Add 20% to the database size, because a snapshot is not compressed, and up to a tenth of its
     // pages is padding. `peek` reads a field of the applied state.
-    let snapshot_bytes = pilot.handle.peek(|state| state.size()) / 5 * 6;
+    let snapshot_bytes = pilot.keyspace.data.peek(|state| state.size()) / 5 * 6;
     // With hole punching (`can_drain`), the first copy is freed while the second is written.
     let copies = if is_on_other_disk || backup::can_drain(scratch) { 1 } else { 2 };
     let space_inputs = SpaceDemand::idle(pilot.handle.engine_stats().disk_bytes);
@@ -89,6 +89,9 @@ pub(super) async fn remove_scratch(pilot: &Pilot) {
 /// Returns the default scratch directory, and the one in `--backup-spill-dir` if that flag is set.
 fn scratch_directories(pilot: &Pilot) -> (PathBuf, Option<PathBuf>) {
     let name = format!("etcdd-backup-{}", pilot.handle.identity().node);
-    let spill_dir = pilot.config.cluster.autopilot.backup_spill_dir.as_ref();
-    (pilot.config.data_dir.join("member/backup"), spill_dir.map(|spill_dir| spill_dir.join(name)))
+    let spill_dir = pilot.config.autopilot.backup_spill_dir.as_ref();
+    (
+        pilot.config.storage.data_dir.join("member/backup"),
+        spill_dir.map(|spill_dir| spill_dir.join(name)),
+    )
 }

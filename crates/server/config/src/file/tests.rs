@@ -199,9 +199,9 @@ fn list_items_are_not_split_at_commas() {
         "audit-log-outputs: a,b.log\naudit-log-exclude-prefixes: ['/a,/b', ' c']\n\
          peer-transport-security: {cert-file: c, key-file: k, allowed-cn: ['Doe, Jane']}",
     );
-    assert_eq!(parsed_config.cluster.audit.outputs, [crate::LogOutput::File("a,b.log".into())]);
-    assert_eq!(parsed_config.cluster.audit.excluded_prefixes, ["/a,/b", " c"]);
-    assert!(format!("{:?}", parsed_config.peer_tls).contains("\"Doe, Jane\""));
+    assert_eq!(parsed_config.audit.outputs, [crate::LogOutput::File("a,b.log".into())]);
+    assert_eq!(parsed_config.audit.excluded_prefixes, ["/a,/b", " c"]);
+    assert!(format!("{:?}", parsed_config.peers.tls).contains("\"Doe, Jane\""));
     for text in ["tls-san: [a, b]", "tls-san: a,b"] {
         assert_eq!(ConfigFile::parse(text.as_bytes()).unwrap().values, [("tls-san", "a,b".into())]);
     }

@@ -227,7 +227,7 @@ fn a_config_file_overrides_all_flags_and_environment_variables() {
     assert_eq!((parsed.text("name"), parsed.bool("pre-vote")), ("default", true));
     assert_eq!(parsed.urls("listen-client-urls").to_string(), "http://127.0.0.1:1");
     let config = crate::Config::from_settings(&parsed).expect("etcd advertises its default URL");
-    assert_eq!(config.advertise_client_urls.to_string(), "http://localhost:2379");
+    assert_eq!(config.clients.advertise_urls.to_string(), "http://localhost:2379");
     let [ignored, file, key, no_effect] = &parsed.notices[..] else {
         panic!("{:?}", parsed.notices)
     };

@@ -10,8 +10,8 @@ use crate::Config;
 #[test]
 fn tls_is_disabled_by_default() {
     let config = config(&[]);
-    assert_eq!(config.client_tls, tls::Settings::default());
-    assert_eq!(config.peer_tls, tls::Settings { checks_addresses: true, ..config.client_tls });
+    assert_eq!(config.clients.tls, tls::Settings::default());
+    assert_eq!(config.peers.tls, tls::Settings { checks_addresses: true, ..config.clients.tls });
 }
 
 #[test]
@@ -38,12 +38,12 @@ fn tls_flags_map_to_client_and_peer_settings() {
     let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
     let path = |name: &str| Some(Path::new(name).to_owned());
     let pair = |certificate, key| Pair::of(certificate, key).expect("both files are given");
-    let clients = &config.client_tls;
+    let clients = &config.clients.tls;
     assert_eq!(clients.own, pair("c.pem", "c-key.pem"));
     assert!(clients.asks_clients && !clients.checks_addresses);
     assert_eq!((&clients.trusted, &clients.revoked), (&path("ca.pem"), &path("c.crl")));
     assert_eq!(clients.allowed, Allowed::HostNames(texts(&["a", "b"])));
-    let peers = &config.peer_tls;
+    let peers = &config.peers.tls;
     assert_eq!(peers.own, pair("p.pem", "p-key.pem"));
     assert_eq!(peers.client, pair("pc.pem", "pc-key.pem"));
     assert!(!peers.asks_clients && !peers.checks_addresses);
@@ -58,7 +58,7 @@ fn a_config_file_can_restrict_client_common_names() {
     let section = "client-transport-security: {cert-file: c, key-file: k, allowed-cn: [a, b]}";
     std::fs::write(&path, section).expect("the file is writable");
     let config = config(&["--config-file", path.to_str().expect("the path is UTF-8")]);
-    assert_eq!(config.client_tls.allowed, Allowed::CommonNames(vec!["a".into(), "b".into()]));
+    assert_eq!(config.clients.tls.allowed, Allowed::CommonNames(vec!["a".into(), "b".into()]));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn invalid_settings_get_etcds_errors() {
 #[test]
 fn peer_tls_flags_without_a_certificate_are_accepted_as_in_etcd() {
     let names = ["--peer-cert-allowed-cn=x", "--peer-cert-allowed-hostname=y"];
-    assert_eq!(config(&names).peer_tls.allowed, Allowed::All);
+    assert_eq!(config(&names).peers.tls.allowed, Allowed::All);
     let automatic = ["--listen-peer-urls=https://127.0.0.1:2", "--peer-auto-tls"];
     assert!(Config::from_flags(automatic).is_ok());
 }

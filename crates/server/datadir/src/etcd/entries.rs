@@ -14,7 +14,7 @@ use prost::Message;
 use proto::etcdserverpb::RequestOp;
 use proto::etcdserverpb::request_op::Request;
 use state::auth::ROOT;
-use state::open::{ClusterTransition, UndecodableCommand, V2Request};
+use state::mixed::{ClusterTransition, UndecodableCommand, V2Request};
 use state::{
     Auth, Command, CommandOp, Level, Members, MembersDigest, Published, UserChange, Version,
 };
@@ -117,13 +117,13 @@ pub(super) fn could_stop_member(
     }
     let command = command(entry, log)?;
     Ok(V2Request::of(entry).is_some_and(|request| !request.is_applicable())
-        || state::open::incompatibility(&command, Some(version)).is_some())
+        || state::mixed::incompatibility(&command, Some(version)).is_some())
 }
 
 /// Returns the entry's command if it switches the cluster between mixed and etcdd-only.
 pub(super) fn migration_command(entry: &Entry) -> Option<Command> {
     let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone())?;
-    state::decode(data).ok().filter(|command| state::open::transition(command).is_some())
+    state::decode(data).ok().filter(|command| state::mixed::transition(command).is_some())
 }
 
 /// Returns whether the entry makes a mixed cluster with these members etcdd-only.

@@ -164,7 +164,7 @@ impl EtcdImport {
         if let Some(version) =
             database.version(CLUSTER, CLUSTER_VERSION)?.filter(|it| *it >= etcd_version(4))
         {
-            state::open::seed_origin(&*backend, version)?;
+            state::mixed::seed_origin(&*backend, version)?;
         }
         let v2 = V2Replay::new(&v2_store, members, learners_max);
         let machine = machine::open(&backend, learners_max)?;

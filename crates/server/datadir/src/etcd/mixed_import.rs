@@ -20,7 +20,7 @@ use std::path::Path;
 
 use raftlog::Marker;
 use state::database::MixedClusterState;
-use state::open::V2Content;
+use state::mixed::V2Content;
 use state::{Machine, Published, Version};
 use units::{EntryKind, Index, Time};
 
@@ -70,7 +70,7 @@ impl MixedImport<'_> {
         on_progress: ProgressFn<'_>,
     ) -> Result<(), Error> {
         let state = self.initial_state()?;
-        let retained_after = self.check_log(state.open_version)?;
+        let retained_after = self.check_log(state.mixed_version)?;
         let empty_engine = stores.engine.open_for_tools(&target.scratch.join("empty"))?;
         let empty_state = machine::published(&empty_engine)?;
         let v2 = self.replay_v2_store(&empty_state, learners_max)?;
@@ -83,7 +83,7 @@ impl MixedImport<'_> {
         v2.write(&*backend, state.version)?;
         let mut machine = machine::open(&backend, learners_max)?;
         self.apply_committed(&mut machine)?;
-        self.check_state(machine.published(), state.open_version)?;
+        self.check_state(machine.published(), state.mixed_version)?;
         machine::finish_compaction(&mut machine)?;
         backend.sync()?;
 
@@ -121,15 +121,15 @@ impl MixedImport<'_> {
             Ok(())
         })?;
         match newest {
-            Some(open_version)
-                if (CLUSTER_VERSION_MIN..=NEWEST_VERSION).contains(&open_version) =>
+            Some(mixed_version)
+                if (CLUSTER_VERSION_MIN..=NEWEST_VERSION).contains(&mixed_version) =>
             {
                 let (members, applied) = (members.clone(), *membership_position);
                 Ok(MixedClusterState {
                     members,
                     applied,
                     version,
-                    open_version,
+                    mixed_version,
                     v2: V2Content::default(),
                 })
             }

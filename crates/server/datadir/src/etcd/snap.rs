@@ -1,5 +1,5 @@
 //! Reads and writes etcd's `.snap` files. Each contains the v2 store as JSON, which is where etcd
-//! 3.4 and 3.5 keep the cluster membership. [`state::open`] encodes and decodes that JSON.
+//! 3.4 and 3.5 keep the cluster membership. [`state::mixed`] encodes and decodes that JSON.
 
 use std::fs;
 use std::io::Write;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::{raftpb, snappb};
 use serde_json::{Map, Value};
-use state::open::{read_store, read_v2, write_store};
+use state::mixed::{read_store, read_v2, write_store};
 use state::{Member, Members, Published};
 use units::{NodeId, Position};
 
@@ -93,7 +93,7 @@ pub(super) fn write(dir: &Path, published: &Published) -> Result<(), Error> {
     let (conf_state, term, index) = (Some(conf_state), Some(term.0), Some(index.0));
     // Omit the cluster version, so that every etcd version accepts the file. The exception is a
     // mixed cluster of etcd and etcdd, whose other members keep running at the actual version.
-    let version = published.open_version().and(published.cluster_version);
+    let version = published.mixed_version().and(published.cluster_version);
     let snapshot = raftpb::Snapshot {
         data: Some(write_store(&published.members, version, &published.v2_content()?).into()),
         metadata: Some(raftpb::SnapshotMetadata { conf_state, index, term }),

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use raftlog::{Identity, Opened};
-use state::open::ClusterTransition;
-use state::open::V2Request;
+use state::mixed::ClusterTransition;
+use state::mixed::V2Request;
 use state::{Command, CommonVersion, Level, Member, MemberChange, Members, Published};
 use tempfile::TempDir;
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Revision, Term, Time};
@@ -228,7 +228,7 @@ fn a_round_trip_through_etcdd_preserves_version_vote_and_entries() {
     assert_eq!(fixture.adopt(Err(Error::DataDir("must not probe".to_owned()))), Ok(Vec::new()));
     let check_state = || {
         let published = fixture.published().unwrap();
-        let versions = (published.cluster_version, published.open_version());
+        let versions = (published.cluster_version, published.mixed_version());
         assert_eq!(
             (versions, published.level),
             ((Some(etcd_version(5)), Some(etcd_version(5))), Level(0))
@@ -261,7 +261,7 @@ fn an_import_applies_version_changes_and_retains_a_bounded_log() {
     let fixture = Fixture::new([&stored, &[version(7)], &[]]);
     fixture.adopt(Ok(RUNNING)).unwrap();
     let published = fixture.published().unwrap();
-    assert_eq!([published.cluster_version, published.open_version()], [Some(etcd_version(7)); 2]);
+    assert_eq!([published.cluster_version, published.mixed_version()], [Some(etcd_version(7)); 2]);
     fixture.check_log(&fixture.open_log(), 5);
 }
 
@@ -383,7 +383,7 @@ fn a_member_never_stays_in_mixed_mode_past_the_migrate_finish_entry() {
         ]);
         fixture.adopt(Ok(RUNNING)).unwrap();
         let published = fixture.published().unwrap();
-        assert_eq!((published.level, published.open_version()), (Level::MIGRATION, None));
+        assert_eq!((published.level, published.mixed_version()), (Level::MIGRATION, None));
     }
 }
 

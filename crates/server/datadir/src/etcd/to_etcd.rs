@@ -115,7 +115,7 @@ impl Conversion {
         let written = swap.abort().and_then(|()| {
             let target = TargetDir::create(&swap.new_root(), &[source.log()])?;
             let export = EtcdExport::open(&member, &source, &target, on_progress)?;
-            if export.published.open_version().is_none() {
+            if export.published.mixed_version().is_none() {
                 return Err(etcdd_only_error(&member.root, &export.published));
             }
             let converted = export.write(&*wal, &swap.new_root(), on_progress)?;
@@ -149,12 +149,12 @@ impl<'a> EtcdExport<'a> {
         if published.applied.index == Index(0) {
             return Err(no_data_error(&member.root));
         }
-        if published.open_version().is_none() {
+        if published.mixed_version().is_none() {
             check_no_v2(&opened_log, &published, &member.root)?;
             check_no_limits(&opened_log, &published, &member.root)?;
         }
         let export = Self { member, source, opened_log, published, _backend: backend };
-        if export.published.open_version().is_some() {
+        if export.published.mixed_version().is_some() {
             export.check_mixed_member()?;
         }
         Ok(export)
@@ -190,7 +190,7 @@ impl<'a> EtcdExport<'a> {
         on_progress: ProgressFn<'_>,
     ) -> Result<Converted, Error> {
         let Self { member, source, opened_log, published, .. } = &self;
-        let (dir, is_mixed) = (snap_dir(root), published.open_version().is_some());
+        let (dir, is_mixed) = (snap_dir(root), published.mixed_version().is_some());
         create_dirs(&dir)?;
         let records = if is_mixed {
             database::dump_mixed(&dir.join(DB), published, on_progress)?
@@ -247,7 +247,8 @@ fn apply_committed(
     apply_up_to(opened_log, &mut machine, last_transition)?;
     // In a mixed cluster, leave the remaining entries to etcd. They may include an entry that etcdd
     // cannot apply, but etcd can.
-    if machine.published().open_version().is_none() || machine.published().applied.index == Index(0)
+    if machine.published().mixed_version().is_none()
+        || machine.published().applied.index == Index(0)
     {
         apply_up_to(opened_log, &mut machine, commit)?;
     }

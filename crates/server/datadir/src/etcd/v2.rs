@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use backend::Backend;
 use mvcc::Overlay;
-use state::open::{V2Content, V2Request, is_refused_by_version, v2_index_increment};
+use state::mixed::{V2Content, V2Request, is_refused_by_version, v2_index_increment};
 use state::{Command, CommandOp, MemberChange, Members, Published, Version};
 use units::{Entry, EntryKind, NodeId};
 use v2store::{Code, NoRecords, Node, Store};

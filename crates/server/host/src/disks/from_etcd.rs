@@ -28,7 +28,7 @@ use state::database::{
     BucketRecords, CONSISTENT_INDEX, DatabaseFile, KEY, META, MixedClusterState, stream_from_etcd,
     stream_out_of_service,
 };
-use state::open::{V2Content, V2StoreSnapshot, read_store, read_store_without_data};
+use state::mixed::{V2Content, V2StoreSnapshot, read_store, read_store_without_data};
 use state::{Members, Version};
 use transport::{ETCD_SNAPSHOT, Source};
 use units::{ConfState, Index, NodeId};
@@ -280,7 +280,7 @@ fn read_mixed_cluster_state(
         members,
         applied: marker.position,
         version,
-        open_version: admitted_version,
+        mixed_version: admitted_version,
         v2: v2_store.v2,
     })
 }

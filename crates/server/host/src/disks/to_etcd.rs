@@ -20,7 +20,7 @@ use prost::Message;
 use proto::raftpb;
 use state::Published;
 use state::database::{DumpItem, dump_for_etcd};
-use state::open::write_store;
+use state::mixed::write_store;
 use tokio::sync::watch;
 use transport::{ETCD_SNAPSHOT, Source, UnreadableSnapshot};
 use units::NodeId;

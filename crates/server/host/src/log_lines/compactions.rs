@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use go::{format_duration, format_size};
-use state::{Command, CommandOp, Refusal, Retention, Verdict};
+use state::{Command, CommandOp, Outcome, Refusal, Retention};
 use tracing::{info, warn};
 use units::Revision;
 
@@ -66,7 +66,7 @@ impl AutoCompactionLog {
     }
 
     /// Logs the result of the compaction command.
-    pub(crate) fn end(self, result: &Result<Verdict, Error>) {
+    pub(crate) fn end(self, result: &Result<Outcome, Error>) {
         let (mode, period, retained_revisions) = self.log_fields();
         match result {
             // A client may have compacted to the same revision or a later one.

@@ -15,7 +15,7 @@ use node::Ticket;
 use proto::autopilotpb::EventList;
 use proto::upgradepb::StatusResponse;
 use state::Level;
-use state::open::ClusterTransition;
+use state::mixed::ClusterTransition;
 use state::read::{cached_hash_kv, hash_kv};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use units::{LeaseId, NodeId, Revision};

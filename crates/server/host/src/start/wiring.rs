@@ -144,7 +144,6 @@ impl StartupContext {
         wire!(MemberSubsystems {
             self: [config, ids, latest, memory, metrics, stores],
             effects: [peers, reads, shutdown, tokens],
-            peer_rpc: [leases],
             upkeep: [handover, members, requests];
             peer_rpc, registration,
             upkeep,

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use transport::memory::Memory;
 use transport::{
-    CallTicket, Lane, Peer, PeerProgram, Source, Standing, Traffic, Transport, UnreadableSnapshot,
+    CallTicket, Lane, MixedStatus, Peer, PeerProgram, Source, Traffic, Transport,
+    UnreadableSnapshot,
 };
 use units::NodeId;
 use upkeep::peer_rpc::PeerRequest;
@@ -28,9 +29,9 @@ pub struct MockTransportState {
     pub unlisted_peers: Option<PeerProgram>,
     /// Whether the transports report that they do not support etcd's peer protocol.
     pub lacks_etcd_protocol: AtomicBool,
-    /// The status ([`Standing`]) that each member last passed to its transport. It says, among
+    /// The status ([`MixedStatus`]) that each member last passed to its transport. It says, among
     /// other things, whether the cluster is mixed.
-    pub statuses: Mutex<BTreeMap<NodeId, Standing>>,
+    pub statuses: Mutex<BTreeMap<NodeId, MixedStatus>>,
     /// The inbox of each member.
     pub inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
     /// The header and content of the last snapshot that was sent completely.
@@ -110,7 +111,7 @@ impl Transport for MockTransport {
         !self.state.lacks_etcd_protocol.load(Ordering::Relaxed)
     }
 
-    fn set_standing(&self, status: Standing) {
+    fn set_standing(&self, status: MixedStatus) {
         self.state.statuses.lock().insert(self.id, status);
     }
 

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use pipeline::{
     Applier, Effect, Environment, Inline, LogWriter, NodeResponse, OrderWork, Orderer, Owner,
 };
-use state::open::DivergenceRisk;
+use state::mixed::DivergenceRisk;
 use state::{AppliedBatch, Command, CompactionProgress, Machine, Published, RoutineWrite, TABLES};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;

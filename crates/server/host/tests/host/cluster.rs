@@ -8,10 +8,10 @@ use std::sync::Arc;
 use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use host::testing::{HEARTBEAT, MockTransportState, config};
-use host::{Config, Error, Handle, Inbox, MemberComponents, SpaceMonitor, bootstrap, start};
+use host::{Config, Error, Inbox, MemberComponents, MemberHandle, SpaceMonitor, bootstrap, start};
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use state::{Command, Level, Member, Published, Verdict};
+use state::{Command, Level, Member, Outcome, Published};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use tokio::time::timeout;
@@ -47,7 +47,7 @@ pub(crate) struct MemberSlot {
     /// Blocks the log's syncs.
     pub(crate) log_stall: Stall,
     directory: TempDir,
-    pub(crate) running: Option<Handle>,
+    pub(crate) running: Option<MemberHandle>,
 }
 
 impl TestCluster {
@@ -113,7 +113,7 @@ impl TestCluster {
         self.slots.get_mut(&id).expect("it has a seat").running = Some(handle);
     }
 
-    pub(crate) fn try_start(&self, id: NodeId) -> Result<Handle, host::StopReason> {
+    pub(crate) fn try_start(&self, id: NodeId) -> Result<MemberHandle, host::StopReason> {
         let slot = &self.slots[&id];
         let backend = MemBackend::open(&slot.engine).expect("no other member uses the disk");
         let backend = StallingBackend { backend, stall: slot.stall.clone() };
@@ -130,6 +130,9 @@ impl TestCluster {
             inbox,
             space: SpaceMonitor::for_disks(vec![slot.disk.disk()]),
             runtime: Runtime::current(),
+            memory: budget::Memory::unlimited(),
+            high_water_mark: None,
+            removal_claims: None,
         };
         let peers = self.slots.keys().filter(|peer| **peer != id);
         let peers = peers.map(|peer| Peer { id: *peer, urls: urls(*peer) }).collect();
@@ -193,25 +196,25 @@ impl TestCluster {
         slot.engine.crash(0);
     }
 
-    pub(crate) fn member(&self, id: NodeId) -> &Handle {
+    pub(crate) fn member(&self, id: NodeId) -> &MemberHandle {
         self.slots[&id].running.as_ref().expect("it is running")
     }
 
-    pub(crate) fn running(&self) -> impl Iterator<Item = (NodeId, &Handle)> {
+    pub(crate) fn running(&self) -> impl Iterator<Item = (NodeId, &MemberHandle)> {
         self.slots.iter().filter_map(|(id, slot)| Some((*id, slot.running.as_ref()?)))
     }
 
     /// Waits until all running members follow the same leader, and that leader is ready.
     pub(crate) async fn leader(&self) -> NodeId {
         let (_, any) = self.running().next().expect("a member runs");
-        let mut status = any.watch_leading();
+        let mut status = any.cluster().watch_leader_status();
         within("a leader", async {
             loop {
                 let known_leader = status.borrow_and_update().leadership.leader;
                 if let Some(leader) = known_leader
                     && let Some((_, handle)) = self.running().find(|(id, _)| *id == leader)
                     && self.all_follow(leader)
-                    && handle.leading().ready
+                    && handle.cluster().leader_status().ready
                 {
                     return leader;
                 }
@@ -225,14 +228,15 @@ impl TestCluster {
     /// Waits until one of `members` is the leader, even if other members know a different leader.
     async fn leader_of(&self, members: &[NodeId]) -> NodeId {
         let is_leader = |id: &NodeId| {
-            let status = self.member(*id).leading();
+            let status = self.member(*id).cluster().leader_status();
             status.ready && status.leadership.leader == Some(*id)
         };
         poll("a leader of some", || members.iter().copied().find(is_leader)).await
     }
 
     fn all_follow(&self, leader: NodeId) -> bool {
-        self.running().all(|(_, handle)| handle.leading().leadership.leader == Some(leader))
+        self.running()
+            .all(|(_, handle)| handle.cluster().leader_status().leadership.leader == Some(leader))
     }
 
     /// Returns a running member other than `id`.
@@ -243,12 +247,13 @@ impl TestCluster {
     /// Waits until all running members have applied the newest entry, and checks that their
     /// keyspaces are equal.
     pub(crate) async fn assert_equal(&self) {
-        let newest = self.running().map(|(_, handle)| handle.published().applied.index).max();
+        let newest =
+            self.running().map(|(_, handle)| handle.cluster().published().applied.index).max();
         let newest = newest.expect("a member runs");
         let mut hashes = Vec::new();
         for (id, handle) in self.running() {
             until(handle, "all to be applied", |state| state.applied.index >= newest).await;
-            hashes.push(handle.hash(id, Revision(0)).await.expect("it can be hashed"));
+            hashes.push(handle.keyspace().hash(id, Revision(0)).await.expect("it can be hashed"));
         }
         assert!(hashes.windows(2).all(|pair| pair[0].hash == pair[1].hash), "{hashes:?}");
     }
@@ -258,7 +263,11 @@ impl TestCluster {
 impl Drop for TestCluster {
     fn drop(&mut self) {
         for (id, handle) in self.running().filter(|_| std::thread::panicking()) {
-            eprintln!("{id}: {:?}, applied {:?}", handle.leading(), handle.published().applied);
+            eprintln!(
+                "{id}: {:?}, applied {:?}",
+                handle.cluster().leader_status(),
+                handle.cluster().published().applied
+            );
         }
     }
 }
@@ -286,8 +295,12 @@ pub(crate) fn member(id: NodeId) -> Member {
 }
 
 /// Waits until the state that a member has applied satisfies `condition`.
-pub(crate) async fn until(handle: &Handle, what: &str, condition: impl Fn(&Published) -> bool) {
-    let mut published = handle.watch_published();
+pub(crate) async fn until(
+    handle: &MemberHandle,
+    what: &str,
+    condition: impl Fn(&Published) -> bool,
+) {
+    let mut published = handle.keyspace().watch_published();
     drop(within(what, published.wait_for(|published| condition(published))).await);
 }
 
@@ -306,7 +319,7 @@ pub(crate) async fn poll<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
 
 /// Waits until the member has made its startup proposals, and consensus knows that all entries are
 /// applied. Consensus learns that only after their requests have completed.
-pub(crate) async fn until_idle(member: &Handle) {
+pub(crate) async fn until_idle(member: &MemberHandle) {
     within("its name", member.ready()).await.expect("the member runs");
     until(member, "the level", |state| state.level == Level::NEWEST).await;
     until_status(member, "all entries to be applied", |commit, applied| applied == commit).await;
@@ -314,7 +327,7 @@ pub(crate) async fn until_idle(member: &Handle) {
 
 /// Waits until the commit index and the applied index satisfy `condition`.
 pub(crate) async fn until_status(
-    member: &Handle,
+    member: &MemberHandle,
     what: &str,
     condition: impl Fn(u64, u64) -> bool,
 ) {
@@ -362,11 +375,11 @@ where
 }
 
 /// Puts a value, and retries while there is no leader.
-pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
+pub(crate) async fn write(handle: &MemberHandle, key: &str, value: &str) {
     within("a write", async {
         loop {
-            match handle.execute(put(key, value)).await {
-                Ok(Verdict::Put(_)) => return,
+            match handle.keyspace().execute(put(key, value)).await {
+                Ok(Outcome::Put(_)) => return,
                 Err(Error::NoLeader | Error::TimedOut(_)) => {}
                 other => panic!("a put failed: {other:?}"),
             }
@@ -376,8 +389,8 @@ pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
 }
 
 /// Returns the value of a key in the state that a member has applied, without a linearizable read.
-pub(crate) fn read_local(handle: &Handle, key: &str) -> Option<String> {
-    value_in(&handle.published(), key)
+pub(crate) fn read_local(handle: &MemberHandle, key: &str) -> Option<String> {
+    value_in(&handle.keyspace().published(), key)
 }
 
 pub(crate) fn value_in(published: &Published, key: &str) -> Option<String> {
@@ -387,10 +400,10 @@ pub(crate) fn value_in(published: &Published, key: &str) -> Option<String> {
 }
 
 /// Returns the value of a key, with a linearizable read on a member.
-pub(crate) async fn read(handle: &Handle, key: &str) -> Option<String> {
+pub(crate) async fn read(handle: &MemberHandle, key: &str) -> Option<String> {
     within("a read", async {
         loop {
-            match handle.linearize().await {
+            match handle.keyspace().linearize().await {
                 Ok(()) => return read_local(handle, key),
                 Err(Error::TimedOut(_)) => {}
                 Err(error) => panic!("a read failed: {error}"),

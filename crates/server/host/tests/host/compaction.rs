@@ -23,7 +23,7 @@ async fn each_leader_compacts_revisions_beyond_the_retention() {
             let is_compacted =
                 |state: &Published| state.snapshot.compacted() >= Revision(newest - 3);
             until(member, "a compaction", is_compacted).await;
-            let snapshot = &member.published().snapshot;
+            let snapshot = &member.keyspace().published().snapshot;
             assert_eq!((snapshot.revision().0, snapshot.compacted().0), (newest, newest - 3));
         }
         if newest == 11 {

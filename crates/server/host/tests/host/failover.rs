@@ -2,8 +2,8 @@
 //! long that no test reaches them.
 
 use host::testing::ELECTION_TIMEOUT;
-use host::{Config, Error, Handle, Inline, LeaseKeys, TimeoutCause};
-use state::Verdict;
+use host::{Config, Error, Inline, LeaseKeys, MemberHandle, TimeoutCause};
+use state::Outcome;
 use tokio::time::timeout;
 use units::NodeId;
 
@@ -20,7 +20,9 @@ async fn cluster_with_lease(adjust: fn(&mut Config)) -> (TestCluster, NodeId, Ve
     let cluster = TestCluster::with_config(3, adjust);
     cluster.network.set_call_timeout(NEVER);
     let first = cluster.leader().await;
-    within("a lease", cluster.member(first).execute(grant(TTL_S))).await.expect("it is granted");
+    within("a lease", cluster.member(first).keyspace().execute(grant(TTL_S)))
+        .await
+        .expect("it is granted");
     for (_, member) in cluster.running() {
         until_idle(member).await;
     }
@@ -34,16 +36,19 @@ fn disable_timeout(config: &mut Config) {
 }
 
 /// Puts a value, makes a linearizable read, and renews the lease, concurrently.
-async fn write_read_and_renew(member: &Handle, key: &str) {
-    let (written, read, renewed) =
-        tokio::join!(member.execute(put(key, "1")), member.linearize(), member.keep_alive(LEASE));
-    assert!(matches!(written, Ok(Verdict::Put(_))), "{written:?}");
+async fn write_read_and_renew(member: &MemberHandle, key: &str) {
+    let (written, read, renewed) = tokio::join!(
+        member.keyspace().execute(put(key, "1")),
+        member.keyspace().linearize(),
+        member.keyspace().keep_alive(LEASE)
+    );
+    assert!(matches!(written, Ok(Outcome::Put(_))), "{written:?}");
     assert_eq!((read, renewed), (Ok(()), Ok(Some(TTL_S))));
 }
 
 /// Waits until the member knows a leader other than `old_leader`.
-async fn until_replaced(member: &Handle, old_leader: NodeId) {
-    let mut status = member.watch_leading();
+async fn until_replaced(member: &MemberHandle, old_leader: NodeId) {
+    let mut status = member.cluster().watch_leader_status();
     let replaced =
         status.wait_for(|current| current.leadership.leader.is_some_and(|id| id != old_leader));
     drop(replaced.await.expect("the member runs"));
@@ -59,19 +64,21 @@ async fn requests_survive_a_partition_of_the_leader_and_are_applied_once() {
     let deposed = cluster.member(old_leader);
     let at_follower = async {
         write_read_and_renew(cluster.member(followers[0]), "follower").await;
-        cluster.network.mend();
+        cluster.network.heal();
     };
-    let ttl = deposed.time_to_live(LEASE, LeaseKeys::Omitted);
+    let ttl = deposed.keyspace().time_to_live(LEASE, LeaseKeys::Omitted);
     let all = async { tokio::join!(write_read_and_renew(deposed, "leader"), ttl, at_follower) };
     let ((), ttl, ()) = within("all answers", all).await;
     assert_eq!(ttl.map(|ttl| ttl.map(|ttl| ttl.ttl_s)), Ok(Some(TTL_S)));
     for (_, member) in cluster.running() {
         // If a proposal had been duplicated, the duplicate would be applied before this write.
-        within("a write", member.execute(put("last", "1"))).await.expect("there is a leader");
+        within("a write", member.keyspace().execute(put("last", "1")))
+            .await
+            .expect("there is a leader");
     }
-    assert_eq!(within("a read", deposed.linearize()).await, Ok(()));
+    assert_eq!(within("a read", deposed.keyspace().linearize()).await, Ok(()));
     // The initial revision, two puts during the partition, and three after it.
-    assert_eq!(deposed.published().snapshot.revision().0, 6);
+    assert_eq!(deposed.keyspace().published().snapshot.revision().0, 6);
     cluster.assert_equal().await;
 }
 
@@ -87,9 +94,17 @@ async fn keep_alives_that_a_stalled_leader_cannot_serve_go_to_its_successor() {
     write(follower, "a", "1").await;
     until_status(stuck, "an entry that is not applied", |commit, applied| commit > applied).await;
     let transfer = async {
-        while stuck.transfer(followers[1]).await == Err(Error::TimedOut(TimeoutCause::Transfer)) {}
+        while stuck.cluster().transfer_leader(followers[1]).await
+            == Err(Error::TimedOut(TimeoutCause::Transfer))
+        {}
     };
-    let all = async { tokio::join!(stuck.keep_alive(LEASE), follower.keep_alive(LEASE), transfer) };
+    let all = async {
+        tokio::join!(
+            stuck.keyspace().keep_alive(LEASE),
+            follower.keyspace().keep_alive(LEASE),
+            transfer
+        )
+    };
     let (at_leader, via_follower, ()) = within("both renewals", all).await;
     cluster.slots[&old_leader].stall.end();
     assert_eq!((at_leader, via_follower), (Ok(Some(TTL_S)), Ok(Some(TTL_S))));

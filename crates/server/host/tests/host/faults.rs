@@ -26,7 +26,10 @@ async fn a_log_fault_stops_the_member_without_acknowledging_the_write() {
     let fault = raftlog::Fault::Io { doing: "syncing".into(), error: "no such luck".into() };
     cluster.slots[&one].log.fail(fault.clone());
     let member = cluster.member(one);
-    assert_eq!(within("an answer", member.execute(put("a", "2"))).await, Err(Error::Stopped));
+    assert_eq!(
+        within("an answer", member.keyspace().execute(put("a", "2"))).await,
+        Err(Error::Stopped)
+    );
     assert_eq!(within("its end", member.stopped()).await, StopReason::Log(fault));
     cluster.crash_and_restart(one);
     assert_eq!(read(cluster.member(one), "a").await.as_deref(), Some("1"));
@@ -36,7 +39,7 @@ async fn a_log_fault_stops_the_member_without_acknowledging_the_write() {
 async fn a_read_that_panics_stops_the_member_with_the_reason() {
     let (mut cluster, one) = TestCluster::with_leader(1).await;
     let member = cluster.member(one);
-    let read = member.read(|_| -> Result<(), Fault> { unreachable!("it was reached") });
+    let read = member.keyspace().read(|_| -> Result<(), Fault> { unreachable!("it was reached") });
     assert_eq!(within("an answer", read).await, Err(Error::Stopped));
     match within("its end", member.stopped()).await {
         StopReason::Bug(what) => assert!(what.contains("it was reached"), "{what}"),
@@ -52,7 +55,7 @@ async fn an_engine_fault_stops_one_member_and_the_others_continue() {
     let fault = Fault::Io { doing: "writing".into(), error: "no such luck".into() };
     cluster.slots[&failed].engine.fail(fault.clone());
     let member = cluster.member(failed);
-    assert!(within("an answer", member.execute(put("a", "1"))).await.is_err());
+    assert!(within("an answer", member.keyspace().execute(put("a", "1"))).await.is_err());
     assert_eq!(within("its end", member.stopped()).await, StopReason::Engine(fault));
     cluster.kill(failed);
     let survivor = cluster.other_than(failed);
@@ -81,14 +84,16 @@ async fn a_stopped_member_releases_its_engine_and_log() {
     let fault = Fault::Io { doing: "writing".into(), error: "no such luck".into() };
     for round in 0..20 {
         let old_handle = cluster.member(one).clone();
-        assert_eq!(old_handle.glance(read_engine), Ok(()));
+        assert_eq!(old_handle.keyspace().read_inline(read_engine), Ok(()));
         let mut possible = vec![format!("{round}")];
         write(&old_handle, "a", &possible[0]).await;
         let mut expected = StopReason::Requested;
         if round % 2 == 1 {
             expected = StopReason::Engine(fault.clone());
             cluster.slots[&one].engine.fail(fault.clone());
-            assert!(within("an answer", old_handle.execute(put("a", "no"))).await.is_err());
+            assert!(
+                within("an answer", old_handle.keyspace().execute(put("a", "no"))).await.is_err()
+            );
             // The log may contain this put, because only the engine fails. It may also lack it,
             // because the member may have failed earlier, on a command that it proposed itself.
             possible.push("no".into());
@@ -97,8 +102,16 @@ async fn a_stopped_member_releases_its_engine_and_log() {
         let slot = &cluster.slots[&one];
         drop(slot.log.open().expect("the member has closed the disk"));
         drop(MemBackend::open(&slot.engine).expect("the member has closed the disk"));
-        assert_eq!(old_handle.glance(read_engine), Err(Error::Stopped), "the engine is closed");
-        assert_eq!(old_handle.read(read_engine).await, Err(Error::Stopped), "the engine is closed");
+        assert_eq!(
+            old_handle.keyspace().read_inline(read_engine),
+            Err(Error::Stopped),
+            "the engine is closed"
+        );
+        assert_eq!(
+            old_handle.keyspace().read(read_engine).await,
+            Err(Error::Stopped),
+            "the engine is closed"
+        );
         assert_eq!(old_handle.engine_stats(), backend::Stats::default());
         // Simulate a restart that clears the fault and loses no data.
         slot.engine.crash(usize::MAX);
@@ -161,9 +174,9 @@ async fn a_malformed_proposal_of_a_peer_stops_no_member() {
 async fn a_pending_peer_rpc_does_not_keep_a_stopped_members_transport_alive() {
     let (mut cluster, one) = (TestCluster::new(2), NodeId(1));
     let (member, mut context) = (cluster.member(one).clone(), Context::from_waker(Waker::noop()));
-    let mut request = pin!(member.query_member(NodeId(2), PeerRequest::Probe(())));
+    let mut request = pin!(member.cluster().query_member(NodeId(2), PeerRequest::Probe(())));
     while request.as_mut().poll(&mut context).is_ready() {
-        request.set(member.query_member(NodeId(2), PeerRequest::Probe(())));
+        request.set(member.cluster().query_member(NodeId(2), PeerRequest::Probe(())));
     }
     cluster.stop(one).await;
     // The network rejects a member whose previous transport still exists, so this start is the

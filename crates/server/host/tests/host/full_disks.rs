@@ -1,7 +1,7 @@
 //! Tests which requests a member with a full disk refuses, and which it still serves.
 
-use host::{Error, Handle, TimeoutCause};
-use state::{Command, Refusal, Verdict};
+use host::{Error, MemberHandle, TimeoutCause};
+use state::{Command, Outcome, Refusal};
 use tokio::task::yield_now;
 use units::NodeId;
 
@@ -17,10 +17,10 @@ fn delete(key: &str) -> Command {
 }
 
 /// Proposes a command repeatedly until it is refused for lack of space.
-async fn until_refused(handle: &Handle, command: impl Fn() -> Command) {
+async fn until_refused(handle: &MemberHandle, command: impl Fn() -> Command) {
     within("a refusal", async {
         loop {
-            match handle.execute(command()).await {
+            match handle.keyspace().execute(command()).await {
                 Err(NO_SPACE) => return,
                 Ok(_) | Err(Error::NoLeader | Error::TimedOut(_)) => yield_now().await,
                 other => panic!("a proposal failed: {other:?}"),
@@ -31,9 +31,9 @@ async fn until_refused(handle: &Handle, command: impl Fn() -> Command) {
 }
 
 /// Retries a put until the member has space for it.
-async fn write_when_space_is_free(handle: &Handle, key: &str, value: &str) {
+async fn write_when_space_is_free(handle: &MemberHandle, key: &str, value: &str) {
     within("room", async {
-        while handle.execute(put(key, value)).await == Err(NO_SPACE) {
+        while handle.keyspace().execute(put(key, value)).await == Err(NO_SPACE) {
             yield_now().await;
         }
     })
@@ -50,12 +50,12 @@ async fn a_member_whose_disk_fills_up_refuses_only_requests_that_need_space() {
     cluster.slots[&one].disk.fill();
     until_refused(cluster.member(one), || put("b", "1")).await;
     assert_eq!(read(cluster.member(one), "a").await.as_deref(), Some("1"));
-    let deleted = within("a delete", cluster.member(one).execute(delete("b"))).await;
-    assert!(matches!(deleted, Ok(Verdict::DeleteRange(_))), "{deleted:?}");
+    let deleted = within("a delete", cluster.member(one).keyspace().execute(delete("b"))).await;
+    assert!(matches!(deleted, Ok(Outcome::DeleteRange(_))), "{deleted:?}");
     assert!(!cluster.slots[&one].disk.has_reserve(), "it was removed");
 
     cluster.crash_and_restart(one);
-    assert_eq!(cluster.member(one).execute(put("c", "1")).await, Err(NO_SPACE));
+    assert_eq!(cluster.member(one).keyspace().execute(put("c", "1")).await, Err(NO_SPACE));
     assert_eq!(read(cluster.member(one), "a").await.as_deref(), Some("1"));
 
     cluster.slots[&one].disk.free_all();
@@ -85,7 +85,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     write(cluster.member(full), "a", "1").await;
     cluster.slots[&full].disk.fill_including_reserve();
     let other = cluster.other_than(full);
-    let mut status = cluster.member(other).watch_leading();
+    let mut status = cluster.member(other).cluster().watch_leader_status();
     let new_leader =
         status.wait_for(|status| status.leadership.leader.is_some_and(|leader| leader != full));
     drop(within("another leader", new_leader).await.expect("the member runs"));
@@ -121,7 +121,7 @@ async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
     slot.engine.fill();
 
     let (value, mut written) = ("x".repeat(100_000), 0);
-    while follower.linearize().await != Err(Error::TimedOut(TimeoutCause::Applying)) {
+    while follower.keyspace().linearize().await != Err(Error::TimedOut(TimeoutCause::Applying)) {
         assert!(written < 16 << 20, "the follower has accepted more than its disk can hold");
         write(cluster.member(leader), "large", &value).await;
         written += value.len();

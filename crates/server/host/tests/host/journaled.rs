@@ -9,14 +9,14 @@ use backend::{MemBackend, MemDisk};
 use consensus_journal::JournalConsensus;
 use host::testing::config;
 use host::{
-    Error, Handle, Inbox, JournalingConfig, MemberComponents, MemberResources, SpaceMonitor,
-    StopReason, start_journaled,
+    Error, Inbox, JournalingConfig, MemberComponents, MemberHandle, SpaceMonitor, StopReason,
+    start_journaled,
 };
 use journal::{FaultKind, Head, Journal, Mishap, Shared};
 use metrics::Page;
 use raftlog::Identity;
 use raftlog::memory::Disk;
-use state::open::ClusterTransition;
+use state::mixed::ClusterTransition;
 use state::{Level, Machine, MemberChange, Published, Version};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
@@ -39,7 +39,7 @@ struct JournalCluster {
 /// A member that has started with empty disks.
 struct StartedMember {
     id: NodeId,
-    handle: Handle,
+    handle: MemberHandle,
     engine: MemDisk,
     _directory: TempDir,
 }
@@ -64,6 +64,9 @@ impl JournalCluster {
             inbox,
             space: SpaceMonitor::for_disks(Vec::new()),
             runtime: Runtime::current(),
+            memory: budget::Memory::unlimited(),
+            high_water_mark: None,
+            removal_claims: None,
         };
         let directory = TempDir::new().expect("there is room for a folder");
         let mut config = config(id, directory.path().join("snapshots"));
@@ -73,7 +76,7 @@ impl JournalCluster {
         let open = move || -> Box<dyn Journal> { Box::new(journal.clone()) };
         let mut journaling = JournalingConfig::new(Arc::new(open), urls(NodeId(address)));
         journaling.checkpoint_bytes_min = CHECKPOINT_BYTES_MIN;
-        let handle = start_journaled(components, config, MemberResources::default(), journaling);
+        let handle = start_journaled(components, config, journaling);
         StartedMember {
             id,
             handle: handle.expect("the member starts"),
@@ -105,7 +108,7 @@ impl StartedMember {
     }
 
     async fn until_leaderless(&self) {
-        let mut status = self.handle.watch_leading();
+        let mut status = self.handle.cluster().watch_leader_status();
         drop(within("no leader", status.wait_for(|state| state.leadership.leader.is_none())).await);
     }
 
@@ -115,7 +118,7 @@ impl StartedMember {
 
     async fn metrics(&self) -> String {
         let mut page = Page::default();
-        self.handle.show(&mut page).await;
+        self.handle.write_metrics(&mut page).await;
         page.finish()
     }
 }
@@ -186,10 +189,10 @@ async fn a_partitioned_member_learns_that_it_has_expired() {
     cluster.network.cut(two.id, one.id);
     // Either of them can be the leader.
     let expired = tokio::select! {
-        () = one.until_members(&[1]) => one.handle.published().members.removed.clone(),
-        () = two.until_members(&[2]) => two.handle.published().members.removed.clone(),
+        () = one.until_members(&[1]) => one.handle.cluster().published().members.removed.clone(),
+        () = two.until_members(&[2]) => two.handle.cluster().published().members.removed.clone(),
     };
-    cluster.network.mend();
+    cluster.network.heal();
     let expired = if expired.contains(&one.id) { &one } else { &two };
     assert_eq!(within("its end", expired.handle.stopped()).await, StopReason::Removed);
 }
@@ -203,7 +206,7 @@ async fn a_member_with_the_peer_url_of_a_running_one_is_refused() {
     let reason = within("its end", two.handle.stopped()).await;
     assert!(reason.to_string().contains("already advertises the peer URL"), "{reason}");
     assert_eq!(read(&one.handle, "a").await.as_deref(), Some("1"));
-    assert_eq!(one.handle.published().members.current[&one.id].peer_urls, urls(one.id));
+    assert_eq!(one.handle.cluster().published().members.current[&one.id].peer_urls, urls(one.id));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -249,10 +252,10 @@ async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
     {
         write(handle, "a", "1").await;
         cluster.journal.set_mishap(failure);
-        assert!(handle.execute(put("b", "1")).await.is_err());
+        assert!(handle.keyspace().execute(put("b", "1")).await.is_err());
         assert_eq!(poll("a refusal", || handle.journal_refusal()).await, kind);
-        assert_eq!(handle.execute(put("refused", "1")).await, Err(Error::NoLeader));
-        assert_eq!(handle.linearize().await, Err(Error::NoLeader));
+        assert_eq!(handle.keyspace().execute(put("refused", "1")).await, Err(Error::NoLeader));
+        assert_eq!(handle.keyspace().linearize().await, Err(Error::NoLeader));
         cluster.journal.set_mishap(Mishap::None);
         poll("the fault's end", || handle.journal_fault().is_none().then_some(())).await;
     }
@@ -286,8 +289,8 @@ async fn members_are_not_added_or_promoted_and_etcd_cannot_join() {
     let one = cluster.join(1).await;
     let id = NodeId(2);
     for change in [MemberChange::Add(member(id)), MemberChange::Promote { id }] {
-        assert_eq!(one.handle.change(change).await, Err(Error::NotCapable));
+        assert_eq!(one.handle.cluster().change_members(change).await, Err(Error::NotCapable));
     }
     let reopen = ClusterTransition::Reopen(Version { major: 3, minor: 6, patch: 0 });
-    assert_eq!(one.handle.migrate(reopen).await, Err(Error::NotCapable));
+    assert_eq!(one.handle.cluster().migrate(reopen).await, Err(Error::NotCapable));
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use host::{Error, Handle, Inline, LeaseKeys, TimeoutCause};
+use host::{Error, Inline, LeaseKeys, MemberHandle, TimeoutCause};
 use node::LAG_MAX;
-use state::{Command, Level, Published, Refusal, TABLES, Verdict};
+use state::{Command, Level, Outcome, Published, Refusal, TABLES};
 use tokio::task::JoinSet;
 use units::{LeaseId, NodeId};
 
@@ -31,9 +31,9 @@ pub(crate) fn grant(ttl_s: i64) -> Command {
 async fn grant_with_key(cluster: &TestCluster, at: NodeId, ttl_s: i64) {
     within("a key with a lease", async {
         loop {
-            let granted = cluster.member(at).execute(grant(ttl_s)).await;
-            assert!(matches!(granted, Ok(Verdict::LeaseGrant(_))), "{granted:?}");
-            match cluster.member(at).execute(put_with("leased", "1", LEASE)).await {
+            let granted = cluster.member(at).keyspace().execute(grant(ttl_s)).await;
+            assert!(matches!(granted, Ok(Outcome::LeaseGrant(_))), "{granted:?}");
+            match cluster.member(at).keyspace().execute(put_with("leased", "1", LEASE)).await {
                 Ok(_) => return,
                 Err(error) => assert_eq!(error, Error::Refused(Refusal::LeaseNotFound)),
             }
@@ -58,7 +58,7 @@ async fn an_expired_lease_deletes_its_keys_even_after_a_leader_change() {
         }
         let leader = cluster.member(cluster.leader().await);
         assert_eq!(
-            retry_on_timeout(|| leader.time_to_live(LEASE, LeaseKeys::Named)).await,
+            retry_on_timeout(|| leader.keyspace().time_to_live(LEASE, LeaseKeys::Named)).await,
             Ok(None)
         );
     }
@@ -70,17 +70,19 @@ async fn any_member_renews_a_lease() {
     let (cluster, leader) = TestCluster::with_leader(3).await;
     grant_with_key(&cluster, leader, TTL_S).await;
     for (_, member) in cluster.running() {
-        assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
-        assert_eq!(retry_on_timeout(|| member.keep_alive(LeaseId(5))).await, Ok(None));
-        let ttl = retry_on_timeout(|| member.time_to_live(LEASE, LeaseKeys::Named)).await;
+        assert_eq!(retry_on_timeout(|| member.keyspace().keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+        assert_eq!(retry_on_timeout(|| member.keyspace().keep_alive(LeaseId(5))).await, Ok(None));
+        let ttl =
+            retry_on_timeout(|| member.keyspace().time_to_live(LEASE, LeaseKeys::Named)).await;
         let ttl = ttl.expect("there is a leader").expect("there is the lease");
         assert!(ttl.ttl_s == TTL_S && (TTL_S / 2..=TTL_S).contains(&ttl.remaining_s));
         assert_eq!(ttl.keys, ["leased"]);
         let unknown =
-            retry_on_timeout(|| member.time_to_live(LeaseId(5), LeaseKeys::Omitted)).await;
+            retry_on_timeout(|| member.keyspace().time_to_live(LeaseId(5), LeaseKeys::Omitted))
+                .await;
         assert_eq!(unknown, Ok(None));
         until(member, "the lease", |state| value_in(state, "leased").is_some()).await;
-        assert_eq!(within("an answer", member.leases()).await, Ok(vec![LEASE]));
+        assert_eq!(within("an answer", member.keyspace().leases()).await, Ok(vec![LEASE]));
     }
 }
 
@@ -100,7 +102,7 @@ async fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
 /// Returns the lease's remaining TTL, as the leader reports it.
 async fn remaining_s(cluster: &TestCluster) -> i64 {
     let leader = cluster.member(cluster.leader().await);
-    let ttl = retry_on_timeout(|| leader.time_to_live(LEASE, LeaseKeys::Omitted)).await;
+    let ttl = retry_on_timeout(|| leader.keyspace().time_to_live(LEASE, LeaseKeys::Omitted)).await;
     ttl.expect("there is a leader").expect("there is the lease").remaining_s
 }
 
@@ -118,7 +120,7 @@ async fn a_new_leader_resumes_leases_from_their_checkpoints() {
     });
     let leader = cluster.leader().await;
     grant_with_key(&cluster, leader, TTL_S).await;
-    let granted = stored_lease(&cluster.member(leader).published());
+    let granted = stored_lease(&cluster.member(leader).keyspace().published());
     assert!(granted.is_some());
     for (_, member) in cluster.running() {
         let is_checkpointed =
@@ -139,7 +141,7 @@ async fn a_new_leader_resumes_leases_from_their_checkpoints() {
     );
     // A renewal restores the whole TTL.
     let leader = cluster.member(cluster.leader().await);
-    assert_eq!(retry_on_timeout(|| leader.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+    assert_eq!(retry_on_timeout(|| leader.keyspace().keep_alive(LEASE)).await, Ok(Some(TTL_S)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,7 +149,7 @@ async fn a_new_leader_checkpoints_an_inherited_lease_until_a_keep_alive_arrives(
     let (mut cluster, leader) = TestCluster::with_leader(3).await;
     until(cluster.member(leader), "the level", |state| state.level == Level::NEWEST).await;
     grant_with_key(&cluster, leader, TTL_S).await;
-    let granted = stored_lease(&cluster.member(leader).published());
+    let granted = stored_lease(&cluster.member(leader).keyspace().published());
     cluster.kill(leader);
     let member = cluster.member(cluster.leader().await);
     let is_checkpointed =
@@ -156,8 +158,11 @@ async fn a_new_leader_checkpoints_an_inherited_lease_until_a_keep_alive_arrives(
     // Retry, because another election can write another checkpoint.
     within("a renewed lease without a checkpoint", async {
         loop {
-            assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
-            if stored_lease(&member.published()) == granted {
+            assert_eq!(
+                retry_on_timeout(|| member.keyspace().keep_alive(LEASE)).await,
+                Ok(Some(TTL_S))
+            );
+            if stored_lease(&member.keyspace().published()) == granted {
                 break;
             }
         }
@@ -172,29 +177,29 @@ async fn a_keep_alive_does_not_revive_an_expired_lease() {
     let member = cluster.member(one);
     // A renewal that arrives after the key is gone does not restore the lease.
     until(member, "its end", |state| value_in(state, "leased").is_none()).await;
-    assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(None));
+    assert_eq!(retry_on_timeout(|| member.keyspace().keep_alive(LEASE)).await, Ok(None));
 }
 
 /// Disables inline work, so that a stalled engine blocks only the state machine's thread.
 const NO_INLINE: Inline = Inline { apply: false, keep: false };
 
 /// Spawns `count` concurrent puts.
-fn spawn_puts(member: &Handle, count: u64) -> JoinSet<Result<Verdict, Error>> {
+fn spawn_puts(member: &MemberHandle, count: u64) -> JoinSet<Result<Outcome, Error>> {
     let put = |_| {
         let member = member.clone();
-        async move { member.execute(put("a", "1")).await }
+        async move { member.keyspace().execute(put("a", "1")).await }
     };
     (0..count).map(put).collect()
 }
 
 /// Waits until at least `entries` committed entries are not applied yet.
-async fn until_behind(member: &Handle, entries: u64) {
+async fn until_behind(member: &MemberHandle, entries: u64) {
     let is_behind = |commit, applied| commit >= applied + entries;
     until_status(member, "entries to be committed", is_behind).await;
 }
 
 /// Revokes the lease while the apply backlog is so large that a put is rejected.
-async fn revoke_under_load(cluster: TestCluster) -> Result<Verdict, Error> {
+async fn revoke_under_load(cluster: TestCluster) -> Result<Outcome, Error> {
     let one = cluster.leader().await;
     let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
     grant_with_key(&cluster, one, TTL_S).await;
@@ -202,11 +207,11 @@ async fn revoke_under_load(cluster: TestCluster) -> Result<Verdict, Error> {
     stall.begin();
     let puts = spawn_puts(member, LAG_MAX + 1);
     until_behind(member, LAG_MAX + 1).await;
-    assert_eq!(member.execute(put("a", "2")).await, Err(Error::TooManyRequests));
+    assert_eq!(member.keyspace().execute(put("a", "2")).await, Err(Error::TooManyRequests));
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = LEASE.0;
     let revoking = member.clone();
-    let mut revoked = tokio::spawn(async move { revoking.execute(revoke).await });
+    let mut revoked = tokio::spawn(async move { revoking.keyspace().execute(revoke).await });
     // An accepted revocation waits for the engine. A rejected one completes immediately.
     let accepted = until_behind(member, LAG_MAX + 2);
     let early = tokio::select! {
@@ -234,7 +239,7 @@ async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
         config.urgent_revocations = true;
     });
     let revoked = revoke_under_load(urgent).await;
-    assert!(matches!(revoked, Ok(Verdict::LeaseRevoke(_))), "{revoked:?}");
+    assert!(matches!(revoked, Ok(Outcome::LeaseRevoke(_))), "{revoked:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -246,14 +251,14 @@ async fn a_renewal_can_wait_for_committed_entries() {
     let one = cluster.leader().await;
     let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
     grant_with_key(&cluster, one, TTL_S).await;
-    assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+    assert_eq!(retry_on_timeout(|| member.keyspace().keep_alive(LEASE)).await, Ok(Some(TTL_S)));
     until_idle(member).await;
     stall.begin();
     let puts = spawn_puts(member, 1);
     until_behind(member, 1).await;
-    let renewed = within("an answer", member.keep_alive(LEASE)).await;
+    let renewed = within("an answer", member.keyspace().keep_alive(LEASE)).await;
     assert_eq!(renewed, Err(Error::TimedOut(TimeoutCause::Applying)));
     stall.end();
     within("the put", puts.join_all()).await;
-    assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
+    assert_eq!(retry_on_timeout(|| member.keyspace().keep_alive(LEASE)).await, Ok(Some(TTL_S)));
 }

@@ -4,19 +4,19 @@
 use std::time::Duration;
 
 use backend::{Backend, Batch, MemBackend};
-use host::{Error, Handle, StopReason, UpgradeAction};
+use host::{Error, MemberHandle, StopReason, UpgradeAction};
 use proto::etcdserverpb::{DowngradeVersionTestRequest, LeaseGrantRequest};
-use state::{Command, Level, Published, TABLES, Verdict, Version, downgrade_to};
+use state::{Command, Level, Outcome, Published, TABLES, Version, downgrade_to};
 use units::LeaseId;
 
 use crate::cluster::{TestCluster, until, within, write};
 
 /// Retries `upgrade finish` until this member has the newest command level.
-async fn finish_upgrade(member: &Handle) {
+async fn finish_upgrade(member: &MemberHandle) {
     let finished = async {
-        while member.published().level < Level::NEWEST {
+        while member.cluster().published().level < Level::NEWEST {
             // The request fails while members are connecting or electing a leader.
-            drop(member.upgrade(UpgradeAction::Finish).await);
+            drop(member.cluster().upgrade(UpgradeAction::Finish).await);
         }
     };
     within("the end of the upgrade", finished).await;
@@ -38,8 +38,8 @@ async fn new_commands_are_accepted_once_all_members_support_them() {
     cluster.leader().await;
     for (_, member) in cluster.running() {
         until(member, "a version", |state: &Published| state.cluster_version.is_some()).await;
-        assert_eq!(member.published().level, Level::FIRST);
-        assert_eq!(member.execute(newest_command()).await, Err(Error::NotCapable));
+        assert_eq!(member.cluster().published().level, Level::FIRST);
+        assert_eq!(member.keyspace().execute(newest_command()).await, Err(Error::NotCapable));
     }
     let older = units::NodeId(2);
     cluster.stop(older).await;
@@ -48,7 +48,7 @@ async fn new_commands_are_accepted_once_all_members_support_them() {
     finish_upgrade(cluster.member(older)).await;
     for (_, member) in cluster.running() {
         until(member, "a level", |state: &Published| state.level == Level::NEWEST).await;
-        assert_eq!(member.execute(newest_command()).await, Ok(Verdict::Done));
+        assert_eq!(member.keyspace().execute(newest_command()).await, Ok(Outcome::Done));
     }
     // The level cannot be lowered, so the older release can no longer start.
     write(cluster.member(older), "a", "1").await;
@@ -63,7 +63,10 @@ async fn a_downgrade_ends_when_all_members_have_its_version() {
     const TARGET: Version = Version { major: 3, minor: 6, patch: 0 };
     let (mut cluster, leader) = TestCluster::with_leader(2).await;
     until(cluster.member(leader), "a level", |state| state.level == Level::NEWEST).await;
-    assert_eq!(cluster.member(leader).execute(downgrade_to(Some(TARGET))).await, Ok(Verdict::Done));
+    assert_eq!(
+        cluster.member(leader).keyspace().execute(downgrade_to(Some(TARGET))).await,
+        Ok(Outcome::Done)
+    );
     cluster.adjust(|config| {
         config.version = Version { patch: 5, ..TARGET };
         config.checks.downgrade = Some(Duration::from_millis(1));
@@ -72,12 +75,12 @@ async fn a_downgrade_ends_when_all_members_have_its_version() {
         until(cluster.member(id), "the version", |state| state.cluster_version == Some(TARGET))
             .await;
         write(cluster.member(id), "a", "1").await;
-        assert_eq!(cluster.member(id).published().downgrade, Some(TARGET));
+        assert_eq!(cluster.member(id).cluster().published().downgrade, Some(TARGET));
         cluster.stop(id).await;
         cluster.start(id);
     }
     until(cluster.member(leader), "the end", |state| state.downgrade.is_none()).await;
-    assert_eq!(cluster.member(leader).published().cluster_version, Some(TARGET));
+    assert_eq!(cluster.member(leader).cluster().published().cluster_version, Some(TARGET));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,11 +101,14 @@ async fn the_id_of_a_missing_lease_is_granted_once_all_members_detach_its_keys()
     let lease_grant = Some(LeaseGrantRequest { id: LEASE.0, ttl: 600 });
     let grant = Command { lease_grant, ..Command::default() };
     cluster.start(id);
-    assert_eq!(cluster.member(id).execute(grant.clone()).await, Err(Error::NotCapable));
+    assert_eq!(cluster.member(id).keyspace().execute(grant.clone()).await, Err(Error::NotCapable));
     cluster.stop(id).await;
     cluster.adjust(|_| {});
     cluster.start(id);
     finish_upgrade(cluster.member(id)).await;
-    cluster.member(id).execute(grant).await.expect("it is granted");
-    assert_eq!(state::read::lease_keys(&cluster.member(id).published(), LEASE), Ok(Vec::new()));
+    cluster.member(id).keyspace().execute(grant).await.expect("it is granted");
+    assert_eq!(
+        state::read::lease_keys(&cluster.member(id).keyspace().published(), LEASE),
+        Ok(Vec::new())
+    );
 }

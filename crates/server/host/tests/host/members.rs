@@ -5,7 +5,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use consensus::Role;
-use host::{Error, Handle, StopReason};
+use host::{Error, MemberHandle, StopReason};
 use state::{Member, MemberChange, Refusal, Version};
 use units::NodeId;
 
@@ -25,7 +25,7 @@ fn add_learner(id: NodeId) -> MemberChange {
 async fn change(cluster: &TestCluster, at: NodeId, change: MemberChange) {
     within("a change of members", async {
         loop {
-            match cluster.member(at).change(change.clone()).await {
+            match cluster.member(at).cluster().change_members(change.clone()).await {
                 Ok(_) => return,
                 Err(
                     Error::Unhealthy
@@ -54,7 +54,8 @@ async fn wait_until_all_published(cluster: &TestCluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_election_does_not_wait_for_a_whole_election_timeout() {
     let cluster = TestCluster::with_config(3, |config| config.consensus.election_timeout = NEVER);
-    let campaigns = |member: &Handle| member.leading().leadership.role != Role::Follower;
+    let campaigns =
+        |member: &MemberHandle| member.cluster().leader_status().leadership.role != Role::Follower;
     poll("a campaign", || cluster.running().find(|(_, member)| campaigns(member))).await;
 }
 
@@ -63,7 +64,7 @@ async fn members_publish_their_names_urls_and_version() {
     let cluster = TestCluster::new(3);
     for (id, member) in cluster.running() {
         within("it to be known", member.ready()).await.expect("it runs");
-        let known = member.published().members.current[&id].clone();
+        let known = member.cluster().published().members.current[&id].clone();
         assert_eq!(known.name, format!("member-{id}"));
         assert_eq!(known.client_urls, [format!("client://{id}")]);
     }
@@ -97,7 +98,8 @@ async fn a_membership_change_can_immediately_follow_the_previous_one() {
     let cluster = TestCluster::with_config(1, |config| config.inline.apply = false);
     let one = cluster.leader().await;
     for round in 0..1000 {
-        let refused = cluster.member(one).change(MemberChange::Remove { id: NEW }).await;
+        let refused =
+            cluster.member(one).cluster().change_members(MemberChange::Remove { id: NEW }).await;
         assert_eq!(refused.err(), Some(Error::Refused(Refusal::MemberNotFound)), "{round}");
     }
 }
@@ -109,7 +111,7 @@ async fn an_addition_waits_for_connections_that_are_almost_old_enough() {
     let set_age = |age_ms| {
         *cluster.transports.connection_age.lock() = Some(Duration::from_millis(age_ms));
     };
-    let add = || cluster.member(leader).change(MemberChange::Add(member(NEW)));
+    let add = || cluster.member(leader).cluster().change_members(MemberChange::Add(member(NEW)));
     // Connections that keep breaking never reach the required five seconds.
     set_age(4_900);
     assert_eq!(add().await.err(), Some(Error::Unhealthy));
@@ -128,7 +130,11 @@ async fn a_removed_member_stops() {
     change(&cluster, leader, MemberChange::Remove { id: removed_id }).await;
     assert_eq!(within("its end", cluster.member(removed_id).stopped()).await, StopReason::Removed);
     write(cluster.member(leader), "a", "1").await;
-    let refused = cluster.member(leader).change(MemberChange::Add(member(removed_id))).await;
+    let refused = cluster
+        .member(leader)
+        .cluster()
+        .change_members(MemberChange::Add(member(removed_id)))
+        .await;
     // The ID of a removed member is never reused. The change may also be rejected because the
     // members have not been connected long enough.
     let refusals = [Error::Refused(Refusal::MemberNotFound), Error::Unhealthy];
@@ -155,15 +161,25 @@ async fn changes_that_could_cost_the_quorum_are_refused() {
     cluster.kill(down);
     let survivor =
         cluster.running().map(|(id, _)| id).find(|id| *id != leader).expect("three less one");
-    let removed = cluster.member(leader).change(MemberChange::Remove { id: survivor }).await;
+    let removed = cluster
+        .member(leader)
+        .cluster()
+        .change_members(MemberChange::Remove { id: survivor })
+        .await;
     assert_eq!(removed.err(), Some(Error::Unhealthy));
-    let added = cluster.member(leader).change(MemberChange::Add(member(NEW))).await;
+    let added =
+        cluster.member(leader).cluster().change_members(MemberChange::Add(member(NEW))).await;
     assert_eq!(added.err(), Some(Error::Unhealthy));
-    let promoted = cluster.member(leader).change(MemberChange::Promote { id: survivor }).await;
+    let promoted = cluster
+        .member(leader)
+        .cluster()
+        .change_members(MemberChange::Promote { id: survivor })
+        .await;
     assert_eq!(promoted.err(), Some(Error::Refused(Refusal::MemberNotLearner)));
-    let promoted =
-        retry_on_timeout(|| cluster.member(survivor).change(MemberChange::Promote { id: NEW }))
-            .await;
+    let promoted = retry_on_timeout(|| {
+        cluster.member(survivor).cluster().change_members(MemberChange::Promote { id: NEW })
+    })
+    .await;
     assert_eq!(promoted.err(), Some(Error::Refused(Refusal::MemberNotFound)));
     // A member that is disconnected can be removed.
     change(&cluster, leader, MemberChange::Remove { id: down }).await;
@@ -173,9 +189,14 @@ async fn changes_that_could_cost_the_quorum_are_refused() {
 async fn leadership_is_transferred_to_the_named_voter() {
     let (cluster, leader) = TestCluster::with_leader(3).await;
     let next = cluster.other_than(leader);
-    assert_eq!(cluster.member(next).transfer(next).await, Err(Error::NotLeader));
-    assert_eq!(cluster.member(leader).transfer(NEW).await, Err(Error::BadTransferee));
-    within("a transfer", cluster.member(leader).transfer(next)).await.expect("it is a voter");
+    assert_eq!(cluster.member(next).cluster().transfer_leader(next).await, Err(Error::NotLeader));
+    assert_eq!(
+        cluster.member(leader).cluster().transfer_leader(NEW).await,
+        Err(Error::BadTransferee)
+    );
+    within("a transfer", cluster.member(leader).cluster().transfer_leader(next))
+        .await
+        .expect("it is a voter");
     assert_eq!(cluster.leader().await, next);
 }
 
@@ -203,7 +224,7 @@ async fn a_learner_that_has_stopped_or_hangs_is_not_promoted_automatically() {
     cluster.slots[&hanging].stall.begin();
     cluster.start(leader);
     until(cluster.member(leader), "a promotion", |state| state.members.voters() > 1).await;
-    let members = cluster.member(leader).published().members.clone();
+    let members = cluster.member(leader).cluster().published().members.clone();
     cluster.slots[&hanging].stall.end();
     let learners = [stopped, hanging, healthy].map(|id| members.current[&id].is_learner);
     assert_eq!(learners, [true, true, false]);

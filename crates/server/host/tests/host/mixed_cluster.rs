@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use consensus::Body;
-use host::{Config, Error, Handle, OpenEngine, Scratch, StopReason};
+use host::{Config, Error, MemberHandle, OpenEngine, Scratch, StopReason};
 use node::{Intake, frame};
 use prost::Message;
 use proto::etcdserverpb::AlarmType;
 use proto::{ApplyRule, raftpb};
-use state::open::{ClusterTransition, read_store, seed};
+use state::mixed::{ClusterTransition, read_store, seed};
 use state::{Command, Level, MemberChange, Refusal, Version, downgrade_to};
 use transport::{ETCD_SNAPSHOT, Lane, Sink, Source, UnreadableSnapshot};
 use units::{EntryKind, NodeId};
@@ -33,9 +33,11 @@ fn with_scratch(config: &mut Config) {
 }
 
 /// Retries a migration step while a slow member prevents it.
-async fn migrate(member: &Handle, transition: ClusterTransition) {
-    within("the transition", async { while member.migrate(transition).await != Ok(Ok(())) {} })
-        .await;
+async fn migrate(member: &MemberHandle, transition: ClusterTransition) {
+    within("the transition", async {
+        while member.cluster().migrate(transition).await != Ok(Ok(())) {}
+    })
+    .await;
 }
 
 /// Bootstraps an etcdd-only cluster and turns it into a mixed cluster. Returns the cluster and its
@@ -49,7 +51,7 @@ async fn mixed_cluster(count: u64) -> (TestCluster, NodeId) {
     write(cluster.member(leader), "closed", "1").await;
     migrate(cluster.member(leader), ClusterTransition::Reopen(VERSION)).await;
     for (_, member) in cluster.running() {
-        until(member, "the open state", |state| state.open_version() == Some(VERSION)).await;
+        until(member, "the open state", |state| state.mixed_version() == Some(VERSION)).await;
     }
     (cluster, leader)
 }
@@ -59,7 +61,9 @@ async fn mixed_cluster(count: u64) -> (TestCluster, NodeId) {
 async fn join_as_etcd(cluster: &mut TestCluster) {
     cluster.transports.etcd_releases.lock().insert(TWO, [3, 5, 33]);
     let added = MemberChange::Add(state::Member { is_learner: true, ..member(TWO) });
-    within("the addition", cluster.member(ONE).change(added)).await.expect("it is a learner");
+    within("the addition", cluster.member(ONE).cluster().change_members(added))
+        .await
+        .expect("it is a learner");
     cluster.add_empty_slot(TWO);
     let engine = MemBackend::open(&cluster.slots[&TWO].engine).expect("it has not started");
     seed(&engine, VERSION).expect("the disk is sound");
@@ -87,17 +91,20 @@ fn invalid_grant() -> Command {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mixed_cluster_logs_only_commands_that_etcd_supports() {
     let (mut cluster, id) = mixed_cluster(1).await;
-    let floor = cluster.member(id).published().floor().expect("it was reopened").index;
+    let floor = cluster.member(id).cluster().published().floor().expect("it was reopened").index;
     let status = cluster.transports.statuses.lock()[&id];
-    assert_eq!((status.open_at, status.level, status.floor), (Some([3, 5, 0]), 0, floor));
+    assert_eq!((status.mixed_version, status.level, status.floor), (Some([3, 5, 0]), 0, floor));
     let handle = cluster.member(id);
-    handle.execute(add_role()).await.expect("it needs no level");
-    let role_added = handle.published().applied.index;
-    assert!(matches!(handle.execute(invalid_grant()).await, Err(Error::Refused(_))));
-    assert_eq!(handle.execute(downgrade_to(Some(VERSION))).await, Err(Error::NotCapable));
+    handle.keyspace().execute(add_role()).await.expect("it needs no level");
+    let role_added = handle.cluster().published().applied.index;
+    assert!(matches!(handle.keyspace().execute(invalid_grant()).await, Err(Error::Refused(_))));
+    assert_eq!(
+        handle.keyspace().execute(downgrade_to(Some(VERSION))).await,
+        Err(Error::NotCapable)
+    );
     let moved = MemberChange::Update { id, peer_urls: vec!["quic://member.invalid:1".into()] };
-    assert_eq!(handle.change(moved).await, Err(Error::NotCapable));
-    assert_eq!(handle.published().applied.index, role_added, "nothing was proposed");
+    assert_eq!(handle.cluster().change_members(moved).await, Err(Error::NotCapable));
+    assert_eq!(handle.cluster().published().applied.index, role_added, "nothing was proposed");
     cluster.stop(id).await;
 
     let opened = cluster.slots[&id].log.open().expect("the member is stopped");
@@ -114,9 +121,9 @@ async fn a_mixed_cluster_logs_only_commands_that_etcd_supports() {
     cluster.start(id);
     cluster.leader().await;
     migrate(cluster.member(id), ClusterTransition::Finish).await;
-    assert!(cluster.member(id).published().level >= Level::MIGRATION);
+    assert!(cluster.member(id).cluster().published().level >= Level::MIGRATION);
     let status = cluster.transports.statuses.lock()[&id];
-    assert!(status.open_at.is_none() && status.can_reopen && status.floor > floor);
+    assert!(status.mixed_version.is_none() && status.can_reopen && status.floor > floor);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,19 +134,23 @@ async fn an_unreachable_member_prevents_finishing_the_migration() {
     let name = |id| if id == down { "unreachable" } else { "etcdd" }.to_owned();
     let expected: Vec<_> = (1..=3).map(NodeId).map(|id| (id, name(id))).collect();
     let handle = cluster.member(leader);
-    within("the programs", async { while handle.programs().await != expected {} }).await;
-    let reasons =
-        retry_on_timeout(|| handle.migrate(ClusterTransition::Finish)).await.unwrap().unwrap_err();
+    within("the programs", async { while handle.cluster().server_names().await != expected {} })
+        .await;
+    let reasons = retry_on_timeout(|| handle.cluster().migrate(ClusterTransition::Finish))
+        .await
+        .unwrap()
+        .unwrap_err();
     assert!(reasons.iter().any(|reason| reason.contains("not reachable")), "{reasons:?}");
-    assert_eq!(handle.published().open_version(), Some(VERSION));
+    assert_eq!(handle.cluster().published().mixed_version(), Some(VERSION));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_sends_the_token_of_a_promotion_to_the_leader() {
     let (cluster, leader) = TestCluster::with_leader(2).await;
     let follower = cluster.member(cluster.other_than(leader));
-    assert_eq!(follower.promote_here(leader).await, Err(Error::NotLeader));
-    let promoted = retry_on_timeout(|| follower.promote_with_token(leader, Some("token"))).await;
+    assert_eq!(follower.cluster().promote_as_leader(leader).await, Err(Error::NotLeader));
+    let promoted =
+        retry_on_timeout(|| follower.cluster().promote_with_token(leader, Some("token"))).await;
     assert_eq!(promoted, Err(Error::Refused(Refusal::MemberNotLearner)));
     assert_eq!(cluster.transports.last_token.lock().as_deref(), Some("token"));
 }
@@ -166,7 +177,7 @@ async fn a_snapshot_for_etcd_is_a_database_file_that_a_member_can_install() {
     assert_eq!((store.version, store.members.current.len()), (Some(VERSION), 2));
     let joined = cluster.member(TWO);
     assert_eq!(read_local(joined, "closed").as_deref(), Some("1"));
-    assert_eq!(joined.published().open_version(), Some(VERSION));
+    assert_eq!(joined.cluster().published().mixed_version(), Some(VERSION));
     write(joined, "open", "1").await;
     cluster.assert_equal().await;
     assert_eq!(fs::read_dir(cluster.slots[&TWO].snapshots()).expect("it exists").count(), 0);
@@ -174,7 +185,7 @@ async fn a_snapshot_for_etcd_is_a_database_file_that_a_member_can_install() {
 
 /// Waits until the leader has applied all committed entries, so that it accepts a membership
 /// change.
-async fn until_settled(leader: &Handle) {
+async fn until_settled(leader: &MemberHandle) {
     until_status(leader, "all entries", |commit, applied| applied == commit).await;
 }
 
@@ -252,7 +263,7 @@ async fn an_invalid_snapshot_from_etcd_is_rejected() {
 async fn forward(cluster: &TestCluster, leader: NodeId, mut command: Command) {
     command.header.get_or_insert_default().id = 1;
     let (from, handle) = (cluster.other_than(leader), cluster.member(leader));
-    let before = handle.published().applied.index;
+    let before = handle.cluster().published().applied.index;
     let body = Body::Propose { entries: vec![(EntryKind::Normal, command.encode_to_vec().into())] };
     let message = consensus::Message { from, to: leader, term: None, body };
     let inbox = Arc::clone(&cluster.transports.inboxes.lock()[&leader]);
@@ -264,18 +275,22 @@ async fn forward(cluster: &TestCluster, leader: NodeId, mut command: Command) {
 async fn a_refusal_that_an_older_etcd_lacks_raises_no_alarm_if_the_data_matches() {
     let (cluster, leader) = mixed_cluster(2).await;
     let (handle, peer) = (cluster.member(leader), cluster.other_than(leader));
-    let alarms = || handle.published().alarms.of(AlarmType::Corrupt);
-    handle.execute(add_role()).await.expect("the role is new");
+    let alarms = || handle.keyspace().published().alarms.of(AlarmType::Corrupt);
+    handle.keyspace().execute(add_role()).await.expect("the role is new");
     cluster.transports.etcd_releases.lock().insert(peer, [3, 5, 8]);
-    assert_eq!(handle.etcd_without(ApplyRule::GrantedRanges), None);
+    assert_eq!(handle.cluster().find_etcd_without(ApplyRule::GrantedRanges), None);
     let named = (peer, "etcd 3.5.8".to_owned());
-    within("its name", async { while !handle.programs().await.contains(&named) {} }).await;
+    within("its name", async { while !handle.cluster().server_names().await.contains(&named) {} })
+        .await;
     forward(&cluster, leader, invalid_grant()).await;
     write(handle, "a", "1").await;
     assert!(alarms().is_empty());
 
     cluster.transports.etcd_releases.lock().insert(peer, [3, 5, 7]);
-    assert_eq!(handle.etcd_without(ApplyRule::GrantedRanges), Some((peer, [3, 5, 7])));
+    assert_eq!(
+        handle.cluster().find_etcd_without(ApplyRule::GrantedRanges),
+        Some((peer, [3, 5, 7]))
+    );
     forward(&cluster, leader, invalid_grant()).await;
     write(handle, "a", "2").await;
     assert!(alarms().is_empty() && !handle.is_out_of_service());

@@ -34,13 +34,18 @@ async fn recover(cluster: &mut TestCluster, id: NodeId) {
     cluster.kill(id);
     cluster.adjust(|_| {});
     cluster.start(id);
-    assert_eq!(cluster.member(id).published().conf_state.voters, [id]);
-    assert_eq!(cluster.member(id).published().members.current.len(), 1);
+    assert_eq!(cluster.member(id).cluster().published().conf_state.voters, [id]);
+    assert_eq!(cluster.member(id).cluster().published().members.current.len(), 1);
     write(cluster.member(id), "after", "1").await;
     // A new leader drops a change until it has applied the entries of earlier terms.
     until_idle(cluster.member(id)).await;
     let new = NodeId(9);
-    cluster.member(id).change(MemberChange::Add(member(new))).await.expect("it is added");
+    cluster
+        .member(id)
+        .cluster()
+        .change_members(MemberChange::Add(member(new)))
+        .await
+        .expect("it is added");
     cluster.join(new);
     until(cluster.member(new), "the change", |state| state.conf_state.voters == [id, new]).await;
     assert_eq!(read(cluster.member(new), "before").await.as_deref(), Some("1"));
@@ -75,7 +80,7 @@ async fn the_log_may_be_empty_after_a_snapshot() {
         cluster.slots[&SURVIVOR].log.open().expect("the member is stopped").hard_state.commit;
     cluster.start(SURVIVOR);
     until(cluster.member(SURVIVOR), "the entries", |state| state.applied.index >= commit).await;
-    let marker = machine_etcd::marker(&cluster.member(SURVIVOR).published());
+    let marker = machine_etcd::marker(&cluster.member(SURVIVOR).keyspace().published());
     cluster.stop(SURVIVOR).await;
     let mut opened = cluster.slots[&SURVIVOR].log.open().expect("the member is stopped");
     opened.log.install(&marker).expect("the disk is sound");
@@ -99,7 +104,12 @@ async fn a_learner_becomes_the_voter_if_it_has_data() {
     cluster.adjust(|_| {});
     let learner = Member { is_learner: true, ..member(id) };
     until_idle(cluster.member(SURVIVOR)).await;
-    cluster.member(SURVIVOR).change(MemberChange::Add(learner)).await.expect("it is added");
+    cluster
+        .member(SURVIVOR)
+        .cluster()
+        .change_members(MemberChange::Add(learner))
+        .await
+        .expect("it is added");
     cluster.start(id);
     until(cluster.member(id), "the change", |state| state.conf_state.contains(id)).await;
     cluster.kill(SURVIVOR);
@@ -113,10 +123,15 @@ async fn an_interrupted_recovery_of_a_learner_still_forks_as_a_learner() {
     until(cluster.member(SURVIVOR), "the timeline", |state| state.timeline().id.is_some()).await;
     until_idle(cluster.member(SURVIVOR)).await;
     let learner = Member { is_learner: true, ..member(id) };
-    cluster.member(SURVIVOR).change(MemberChange::Add(learner)).await.expect("it is added");
+    cluster
+        .member(SURVIVOR)
+        .cluster()
+        .change_members(MemberChange::Add(learner))
+        .await
+        .expect("it is added");
     cluster.join(id);
     until(cluster.member(id), "the change", |state| state.conf_state.contains(id)).await;
-    let before = cluster.member(id).published().applied.index;
+    let before = cluster.member(id).cluster().published().applied.index;
     cluster.kill(SURVIVOR);
     cluster.kill(id);
     cluster.adjust(|config| config.force_new_cluster = true);
@@ -132,7 +147,8 @@ async fn an_interrupted_recovery_of_a_learner_still_forks_as_a_learner() {
         log.append(&entries[..=at], Some(hard_state)).and_then(|()| log.sync()).unwrap();
         drop(log);
         cluster.start(id);
-        let first_fork = cluster.member(id).published().timeline().ancestors.last().copied();
+        let first_fork =
+            cluster.member(id).cluster().published().timeline().ancestors.last().copied();
         assert_eq!(first_fork.map(|fork| fork.cause), Some(ForkCause::Restored(0)), "{last:?}");
         cluster.kill(id);
     }

@@ -32,7 +32,7 @@ async fn the_log_is_not_trimmed_during_a_repair() {
     COPY_STALL.begin();
     let repair = async {
         // An election can make an attempt fail for other reasons.
-        while let Err(message) = member.repair_member(id).await {
+        while let Err(message) = member.cluster().repair_member(id).await {
             let message = message.to_string();
             assert!(!message.contains("has replaced entry"), "{message}");
         }
@@ -60,6 +60,6 @@ async fn a_member_without_a_second_engine_refuses_its_repair() {
     // There is no other voter, so a repair that had started would fail with a different error.
     let cluster = TestCluster::with_config(1, |_| {});
     let id = cluster.leader().await;
-    let message = cluster.member(id).repair_member(id).await.unwrap_err().to_string();
+    let message = cluster.member(id).cluster().repair_member(id).await.unwrap_err().to_string();
     assert!(message.ends_with(&host::Error::NotCapable.to_string()), "{message}");
 }

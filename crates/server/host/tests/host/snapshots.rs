@@ -36,7 +36,7 @@ async fn a_member_that_was_down_for_too_long_gets_a_snapshot() {
     cluster.start(lagging);
     let leader = cluster.leader().await;
     if leader != lagging {
-        let moved = cluster.member(leader).transfer(lagging);
+        let moved = cluster.member(leader).cluster().transfer_leader(lagging);
         within("a transfer", moved).await.expect("it has everything");
     }
     write(cluster.member(lagging), "later", "1").await;
@@ -51,7 +51,9 @@ async fn a_new_member_begins_with_a_snapshot() {
     let leader = trim_all_logs(&mut cluster).await;
     until_idle(cluster.member(one)).await;
     let added = state::MemberChange::Add(crate::cluster::member(new));
-    within("the addition", cluster.member(leader).change(added)).await.expect("it is alone");
+    within("the addition", cluster.member(leader).cluster().change_members(added))
+        .await
+        .expect("it is alone");
     cluster.join(new);
     let member = cluster.member(new);
     until(member, "the snapshot", |state| value_in(state, "many").is_some()).await;

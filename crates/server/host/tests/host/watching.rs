@@ -1,7 +1,7 @@
 //! Tests watchers on leaders and followers.
 
 use bytes::Bytes;
-use host::{Handle, WatchStream};
+use host::{MemberHandle, WatchStream};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use state::Command;
@@ -31,8 +31,8 @@ async fn next_response(stream: &mut WatchStream) -> PendingResponse {
 }
 
 /// Opens a stream that watches all keys from revision `start` on.
-async fn watch(member: &Handle, start: i64) -> WatchStream {
-    let mut stream = member.watch().expect("it runs");
+async fn watch(member: &MemberHandle, start: i64) -> WatchStream {
+    let mut stream = member.keyspace().watch().expect("it runs");
     stream.create(watch_all_keys(start)).expect("there is room");
     let created = next_response(&mut stream).await.response;
     assert!(matches!(created.body, Body::Created), "{created:?}");
@@ -96,12 +96,16 @@ async fn the_events_of_a_large_revision_stay_in_the_engine_until_they_are_loaded
         let again = PutRequest { key: key.into(), ignore_value: true, ..PutRequest::default() };
         txn.success.push(RequestOp { request: Some(Request::RequestPut(again)) });
     }
-    member.execute(Command { txn: Some(txn), ..Command::default() }).await.expect("it is applied");
+    member
+        .keyspace()
+        .execute(Command { txn: Some(txn), ..Command::default() })
+        .await
+        .expect("it is applied");
     write(member, "a", "evicts the revision from the ring").await;
-    let start = member.published().snapshot.revision().0 - 1;
+    let start = member.keyspace().published().snapshot.revision().0 - 1;
     let pending = next_response(&mut watch(member, start).await).await;
     assert_eq!(pending.response.events(), 0);
-    let loaded = pending.load(&member.published().snapshot).expect("the engine works");
+    let loaded = pending.load(&member.keyspace().published().snapshot).expect("the engine works");
     assert_eq!(loaded.expect("the revision is not compacted").events(), 5);
 }
 
@@ -119,7 +123,7 @@ async fn watchers_survive_a_snapshot_install() {
         cluster.network.cut(partitioned, *id);
     }
     let last = 2 + cluster.write_until_trimmed(&others).await;
-    cluster.network.mend();
+    cluster.network.heal();
     assert_eq!(revisions(&mut stream, last).await, Vec::from_iter(3..=last));
     // The engine installs a snapshot before the log does. A new entry is applied after both.
     write(cluster.member(partitioned), "a", "after").await;
@@ -135,7 +139,7 @@ async fn a_change_is_sent_to_watchers_before_it_can_be_read() {
     let mut stream = watch(&member, 0).await;
     for number in 2..100 {
         write(&member, "a", "value").await;
-        assert!(member.published().snapshot.revision() >= Revision(number));
+        assert!(member.keyspace().published().snapshot.revision() >= Revision(number));
         // The response was sent before the revision could be read.
         let delivered = revisions(&mut stream, number).await;
         assert_eq!(delivered, [number]);
@@ -164,7 +168,7 @@ async fn watchers_catch_up_while_ranges_take_all_threads() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         let (member, began) = (member.clone(), began.clone());
         let range = move |_: &_| Ok(began.send(()).is_ok() && released.recv().is_err());
-        releases.push((release, tokio::spawn(async move { member.read(range).await })));
+        releases.push((release, tokio::spawn(async move { member.keyspace().read(range).await })));
         within("a range", running.recv()).await.expect("it begins");
     }
     let mut stream = watch(&member, 2).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use host::{Error, StopReason};
-use state::{Command, Refusal, Verdict};
+use state::{Command, Outcome, Refusal};
 use units::NodeId;
 
 use crate::cluster::{TestCluster, poll, put, read, read_local, until, value_in, within, write};
@@ -48,7 +48,7 @@ async fn concurrent_writes_on_all_members_are_applied() {
     }
     for (_, member) in cluster.running() {
         assert_eq!(read(member, "1-99").await.as_deref(), Some("value"));
-        assert_eq!(member.published().snapshot.revision().0, 301);
+        assert_eq!(member.keyspace().published().snapshot.revision().0, 301);
     }
     cluster.assert_equal().await;
 }
@@ -60,12 +60,17 @@ async fn a_stopping_leader_transfers_leadership() {
         TestCluster::with_config(3, |config| config.consensus.election_timeout = harness::WAIT_MAX);
     let old_leader = cluster.leader().await;
     write(cluster.member(old_leader), "a", "1").await;
-    let term = cluster.member(cluster.other_than(old_leader)).leading().leadership.term;
+    let term =
+        cluster.member(cluster.other_than(old_leader)).cluster().leader_status().leadership.term;
     cluster.stop(old_leader).await;
     let survivor = cluster.other_than(old_leader);
     let leader = cluster.leader().await;
     assert_ne!(leader, old_leader);
-    assert_eq!(cluster.member(survivor).leading().leadership.term, term.next(), "one election");
+    assert_eq!(
+        cluster.member(survivor).cluster().leader_status().leadership.term,
+        term.next(),
+        "one election"
+    );
     write(cluster.member(survivor), "a", "2").await;
     cluster.start(old_leader);
     assert_eq!(read(cluster.member(old_leader), "a").await.as_deref(), Some("2"));
@@ -116,15 +121,16 @@ async fn a_partitioned_member_serves_only_stale_local_reads() {
         cluster.network.cut(alone, id);
     }
     write(cluster.member(leader), "a", "2").await;
-    let mut status = cluster.member(alone).watch_leading();
+    let mut status = cluster.member(alone).cluster().watch_leader_status();
     let gone = status.wait_for(|status| status.leadership.leader.is_none());
     drop(within("the leader to be missed", gone).await);
     let member = cluster.member(alone);
-    let (write, read) = tokio::join!(member.execute(put("a", "3")), member.linearize());
+    let (write, read) =
+        tokio::join!(member.keyspace().execute(put("a", "3")), member.keyspace().linearize());
     assert!(matches!(write, Err(Error::NoLeader)), "{write:?}");
     assert!(matches!(read, Err(Error::TimedOut(_))), "{read:?}");
     assert_eq!(read_local(member, "a").as_deref(), Some("1"));
-    cluster.network.mend();
+    cluster.network.heal();
     cluster.leader().await;
     assert_eq!(crate::cluster::read(member, "a").await.as_deref(), Some("2"));
     cluster.assert_equal().await;
@@ -138,14 +144,14 @@ async fn a_proposal_waits_until_a_leader_is_elected() {
     for id in &ids[1..] {
         cluster.stop(*id).await;
     }
-    let mut status = cluster.member(ONE).watch_leading();
+    let mut status = cluster.member(ONE).cluster().watch_leader_status();
     let gone = status.wait_for(|status| status.leadership.leader.is_none());
     drop(within("the leader to be missed", gone).await);
     let member = cluster.member(ONE).clone();
-    let waiting = tokio::spawn(async move { member.execute(put("late", "1")).await });
+    let waiting = tokio::spawn(async move { member.keyspace().execute(put("late", "1")).await });
     ids[1..].iter().for_each(|id| cluster.start(*id));
     let outcome = within("the write", waiting).await.expect("it does not panic");
-    assert!(matches!(outcome, Ok(Verdict::Put(_))), "{outcome:?}");
+    assert!(matches!(outcome, Ok(Outcome::Put(_))), "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -154,10 +160,10 @@ async fn refusals_reach_their_caller() {
     let member = cluster.member(ONE);
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = 7;
-    let refused = within("an answer", member.execute(revoke)).await;
+    let refused = within("an answer", member.keyspace().execute(revoke)).await;
     assert_eq!(refused, Err(Error::Refused(Refusal::LeaseNotFound)));
     let large = "x".repeat(2_000_000);
-    let refused = within("an answer", member.execute(put("a", &large))).await;
+    let refused = within("an answer", member.keyspace().execute(put("a", &large))).await;
     assert_eq!(refused, Err(Error::TooLarge));
 }
 
@@ -167,9 +173,9 @@ async fn a_stopped_member_refuses_requests() {
     let member = cluster.member(ONE).clone();
     write(&member, "a", "1").await;
     cluster.stop(ONE).await;
-    assert_eq!(member.execute(put("a", "2")).await, Err(Error::Stopped));
-    assert_eq!(member.linearize().await, Err(Error::Stopped));
-    assert!(member.watch().is_err());
+    assert_eq!(member.keyspace().execute(put("a", "2")).await, Err(Error::Stopped));
+    assert_eq!(member.keyspace().linearize().await, Err(Error::Stopped));
+    assert!(member.keyspace().watch().is_err());
     assert_eq!(member.stopped().await, StopReason::Requested);
     cluster.start(ONE);
     assert_eq!(read(cluster.member(ONE), "a").await.as_deref(), Some("1"));
@@ -181,7 +187,7 @@ async fn a_waiting_proposal_fails_when_the_member_stops() {
     cluster.stop(NodeId(2)).await;
     cluster.stop(NodeId(3)).await;
     let member = cluster.member(ONE).clone();
-    let waiting = tokio::spawn(async move { member.execute(put("a", "1")).await });
+    let waiting = tokio::spawn(async move { member.keyspace().execute(put("a", "1")).await });
     tokio::task::yield_now().await;
     cluster.stop(ONE).await;
     let outcome = within("an answer", waiting).await.expect("it does not panic");

@@ -262,7 +262,7 @@ async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
     let echo =
         |uri: Uri| async move { uri.authority().map(ToString::to_string).unwrap_or_default() };
     let service = for_all_clients(Router::new().fallback(echo));
-    tokio::spawn(bound.serve(
+    tokio::spawn(bound.serve_routers(
         service,
         ConnectionThreads::on_current_runtime(),
         Options::PEERS,

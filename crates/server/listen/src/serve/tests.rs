@@ -33,7 +33,7 @@ fn serve(listeners: Listeners, router: Router, options: Options) -> (Sender<bool
     let service = for_all_clients(router);
     (
         stop,
-        tokio::spawn(listeners.serve(
+        tokio::spawn(listeners.serve_routers(
             service,
             ConnectionThreads::per_core(),
             options,

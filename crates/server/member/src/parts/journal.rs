@@ -41,13 +41,14 @@ pub(super) enum JournalFlagError {
 /// Returns the factory if the configuration uses a journal, and `None` if it does not. Fails if the
 /// flags are inconsistent.
 pub(super) fn choose(config: &Config) -> Result<Option<JournalConsensusFactory>, JournalFlagError> {
-    let journal = match (config.consensus.as_deref() == Some(NAME), &config.cluster.journal) {
-        (false, None) => return Ok(None),
-        (false, Some(_)) => {
-            return Err(JournalFlagError::ConsensusIsNotJournal);
-        }
-        (true, journal) => journal.as_ref().filter(|journal| !journal.location.url.is_empty()),
-    };
+    let journal =
+        match (config.components.consensus.as_deref() == Some(NAME), &config.storage.journal) {
+            (false, None) => return Ok(None),
+            (false, Some(_)) => {
+                return Err(JournalFlagError::ConsensusIsNotJournal);
+            }
+            (true, journal) => journal.as_ref().filter(|journal| !journal.location.url.is_empty()),
+        };
     let factory = FACTORY.ok_or(JournalFlagError::NotCompiledIn)?;
     let journal = journal.ok_or(JournalFlagError::MissingUrl)?;
     if journal.checkpoint_bytes_min == 0 {
@@ -67,18 +68,18 @@ fn conflicting_flag(config: &Config) -> Option<(&'static str, &'static str)> {
     const SELF_REGISTRATION: &str = "members find each other through the journal";
     const NO_LOG: &str = "the journal is the log";
     let cluster = &config.cluster;
-    let has_log = config.raft_log.as_deref().is_some_and(|log| log != "memory");
+    let has_log = config.components.raft_log.as_deref().is_some_and(|log| log != "memory");
     [
         (
-            config.initial_cluster.len() > 1,
+            config.cluster.initial_members.len() > 1,
             "--initial-cluster with several members",
             SELF_REGISTRATION,
         ),
         (cluster.discovery_srv.is_some(), "--discovery-srv", SELF_REGISTRATION),
         (!cluster.discovery_token.is_empty(), "--discovery-endpoints", SELF_REGISTRATION),
-        (cluster.force_new, "--force-new-cluster", "a single member needs no quorum"),
+        (config.recovery.force_new, "--force-new-cluster", "a single member needs no quorum"),
         (cluster.auto_promote_learners, "--auto-promote-learners", "there are no learners"),
-        (config.wal_dir.is_some(), "--wal-dir", NO_LOG),
+        (config.storage.wal_dir.is_some(), "--wal-dir", NO_LOG),
         (has_log, "--raft-log", NO_LOG),
     ]
     .into_iter()

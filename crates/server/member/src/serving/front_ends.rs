@@ -2,7 +2,7 @@
 //! locks, the v2 API and the web console.
 
 use api::Api;
-use port::{HttpAccessPolicy, Options, Port};
+use port::{Access, Options, Port};
 
 /// The service that handles connections to the client URLs.
 #[cfg(feature = "front-grpc")]
@@ -14,7 +14,7 @@ pub(crate) type ClientPort = Port<port::NoGrpc>;
 
 /// The settings of the front ends.
 pub(crate) struct FrontEnds {
-    pub(crate) access: HttpAccessPolicy,
+    pub(crate) access: Access,
     pub(crate) options: Options,
     /// `--enable-grpc-gateway`
     pub(crate) has_gateway: bool,
@@ -46,7 +46,7 @@ impl FrontEnds {
     pub(crate) fn mount(self, api: Api) -> (Api, ClientPort) {
         let Self { access, options, has_gateway, has_certificate_logins, has_v2, console } = self;
         #[cfg(feature = "front-locks")]
-        let api = api.with_locks(concurrency::with_locks_and_elections);
+        let api = api.with_locks(concurrency::over);
         #[cfg(feature = "front-v2")]
         let v2 = has_v2.then(|| {
             tracing::info!("serving the v2 API at the client URLs");

@@ -2,7 +2,7 @@
 //! them.
 
 use config::Config;
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::DataDirContents;
 use listen::BoundAddresses;
 use tracing::{info, warn};
@@ -25,7 +25,7 @@ pub(crate) fn starting(
     } else {
         ("empty", "Initialize and start etcd server")
     };
-    info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
+    info!("data-dir" = %config.storage.data_dir.display(), "dir-type" = kind, "{message}");
     let fields = config.startup_log_fields(data.has_log, release);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
     // Pass all settings as one field; see `log::FLATTENED_FIELD`.
@@ -33,22 +33,22 @@ pub(crate) fn starting(
     info!(fields = %fields, "starting an etcd server");
     match config.local_address() {
         Some(address) => info!("LocalAddr" = %address, "setting member local address"),
-        None if config.set_member_local_addr => warn!(
-            "advertise-peer-urls" = ?config.advertise_peer_urls.to_strings(),
+        None if config.peers.set_member_local_addr => warn!(
+            "advertise-peer-urls" = ?config.peers.advertise_urls.to_strings(),
             "unable to set a member local address due to lack of suitable local addresses"
         ),
         None => {}
     }
-    if config.request_bytes_max > RECOMMENDED_REQUEST_BYTES {
+    if config.clients.request_bytes_max > RECOMMENDED_REQUEST_BYTES {
         warn!(
-            "max-request-bytes" = config.request_bytes_max,
+            "max-request-bytes" = config.clients.request_bytes_max,
             "recommended-request-bytes" = RECOMMENDED_REQUEST_BYTES,
             "exceeded recommended request limit"
         );
     }
-    if config.quota_bytes > Some(RECOMMENDED_QUOTA_BYTES) {
+    if config.keyspace.quota_bytes > Some(RECOMMENDED_QUOTA_BYTES) {
         warn!(
-            "quota-size-bytes" = config.quota_bytes,
+            "quota-size-bytes" = config.keyspace.quota_bytes,
             "quota-maximum-size-bytes" = RECOMMENDED_QUOTA_BYTES,
             "quota exceeds the maximum value"
         );
@@ -68,13 +68,13 @@ pub(crate) fn starting(
 /// Logs that the peer URLs are served. The client URLs in this line are served only after the
 /// member has joined its cluster.
 pub(crate) fn serving_peers(config: &Config, id: NodeId) {
-    let metrics = config.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
+    let metrics = config.monitoring.listen_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
     info!(
         "local-member-id" = %id,
-        "initial-advertise-peer-urls" = ?config.advertise_peer_urls.to_strings(),
-        "listen-peer-urls" = ?config.listen_peer_urls.to_strings(),
-        "advertise-client-urls" = ?config.advertise_client_urls.to_strings(),
-        "listen-client-urls" = ?config.listen_client_urls.to_strings(),
+        "initial-advertise-peer-urls" = ?config.peers.advertise_urls.to_strings(),
+        "listen-peer-urls" = ?config.peers.listen_urls.to_strings(),
+        "advertise-client-urls" = ?config.clients.advertise_urls.to_strings(),
+        "listen-client-urls" = ?config.clients.listen_urls.to_strings(),
         "listen-metrics-urls" = ?metrics,
         "now serving peer/client/metrics"
     );
@@ -82,19 +82,22 @@ pub(crate) fn serving_peers(config: &Config, id: NodeId) {
 
 /// Logs a line for each peer URL, such as "stopping serving peer traffic".
 pub(crate) fn peer_traffic(config: &Config, bound: &BoundAddresses, action: &str) {
-    for url in config.listen_peer_urls.iter() {
+    for url in config.peers.listen_urls.iter() {
         info!("address" = bound.of(url), "{action} peer traffic");
     }
 }
 
 /// Logs that the member has published itself to the cluster. Warns if authentication is enabled,
 /// but a peer URL accepts unauthenticated connections.
-pub(crate) fn joined(MemberContext { config, security, .. }: &MemberContext, handle: &Handle) {
-    if handle.peek(|state| state.auth.is_enabled()) {
-        security.warn_if_peers_unauthenticated(&config.listen_peer_urls);
+pub(crate) fn joined(
+    MemberContext { config, security, .. }: &MemberContext,
+    handle: &MemberHandle,
+) {
+    if handle.keyspace().peek(|state| state.auth.is_enabled()) {
+        security.warn_if_peers_unauthenticated(&config.peers.listen_urls);
     }
     let identity = handle.identity();
-    let client_urls = config.advertise_client_urls.to_strings().join(" ");
+    let client_urls = config.clients.advertise_urls.to_strings().join(" ");
     info!(
         "local-member-id" = %identity.node,
         "local-member-attributes" = format!("{{Name:{} ClientURLs:[{client_urls}]}}", config.name),
@@ -108,7 +111,7 @@ pub(crate) fn joined(MemberContext { config, security, .. }: &MemberContext, han
 pub(crate) fn serving_clients(config: &Config, bound: &BoundAddresses) {
     info!("ready to serve client requests");
     info!("service" = "", "status" = "SERVING", "grpc service status changed");
-    for url in config.listen_client_urls.iter() {
+    for url in config.clients.listen_urls.iter() {
         let message = if url.is_secure() {
             "serving client traffic securely"
         } else {
@@ -120,12 +123,12 @@ pub(crate) fn serving_clients(config: &Config, bound: &BoundAddresses) {
 
 /// Logs that `--force-new-cluster` has finished. `previous_commit` is the commit index from before
 /// the forced start.
-pub(crate) fn forced_new_cluster(handle: &Handle, previous_commit: Index) {
+pub(crate) fn forced_new_cluster(handle: &MemberHandle, previous_commit: Index) {
     info!(
         "cluster-id" = %handle.identity().cluster,
         "local-member-id" = %handle.identity().node,
         "wal-commit-index" = previous_commit.0,
-        "commit-index" = handle.published().applied.index.0,
+        "commit-index" = handle.cluster().published().applied.index.0,
         "forcing restart member"
     );
 }

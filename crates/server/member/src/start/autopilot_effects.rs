@@ -45,8 +45,8 @@ pub(super) async fn request_join(ctx: &MemberContext, address: &str) -> Event {
 #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "there is no target"))]
 pub(super) async fn list_backups(config: &Config) -> Event {
     #[cfg(feature = "backups")]
-    if let Some(target) = &config.cluster.autopilot.backups {
-        return match backups::must_restore(target, &config.cluster.autopilot.restore).await {
+    if let Some(target) = &config.autopilot.backups {
+        return match backups::must_restore(target, &config.autopilot.restore).await {
             Ok(has_backups) => Event::BackupsListed(has_backups),
             Err(why) => Event::Declined(format!("--backup-target, which may have backups: {why}")),
         };
@@ -58,7 +58,7 @@ pub(super) async fn list_backups(config: &Config) -> Event {
 /// named port of a Service as an SRV record. Unlike a flag or a mounted file, this mark needs no
 /// change to the pods, and so restarts none.
 pub(super) async fn check_chart_mark(config: &Config) -> Event {
-    for host in config.cluster.autopilot.peers.iter().map(|url| url.host().trim_end_matches('.')) {
+    for host in config.autopilot.peers.iter().map(|url| url.host().trim_end_matches('.')) {
         let [service, namespace, "svc", _, ..] = Vec::from_iter(host.split('.'))[..] else {
             continue;
         };
@@ -92,7 +92,7 @@ pub(super) fn generate_ids(
     }
     members.sort_by_key(|member| member.id);
     members.dedup_by_key(|member| member.id);
-    let node = ids::bootstrap_member(&ctx.config.advertise_peer_urls, &token);
+    let node = ids::bootstrap_member(&ctx.config.peers.advertise_urls, &token);
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
     Ok(Event::IdsGenerated(InitialCluster { identity: Identity { node, cluster }, members }))
 }

@@ -21,17 +21,17 @@ const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Checks the flags, and returns the cluster that they would bootstrap. Members with the same flags
 /// compute the same cluster. Error messages match etcd's.
 pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, Error> {
-    let (cluster, name) = (&config.initial_cluster, &config.name);
+    let (cluster, name) = (&config.cluster.initial_members, &config.name);
     let not_listed_error =
         || format!("couldn't find local name {name:?} in the initial cluster configuration");
     let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(not_listed_error()))?;
     // As in etcd, only bootstrap members are checked. The peer URLs of a joining member are already
     // registered in the cluster.
-    if config.initial_cluster_state == ClusterState::New {
+    if config.cluster.initial_state == ClusterState::New {
         check_advertised(config, own).await.map_err(|cause| Error::Bootstrap(cause.to_string()))?;
     }
     check_duplicates(cluster).map_err(|cause| Error::Bootstrap(cause.to_string()))?;
-    let members = datadir::etcd::bootstrap_members(cluster, &config.initial_cluster_token);
+    let members = datadir::etcd::bootstrap_members(cluster, &config.cluster.initial_token);
     let own = members.iter().find(|member| member.name == *name).expect("the name is listed");
     let cluster = ids::cluster(members.iter().map(|member| NodeId(member.id)));
     Ok(InitialCluster { identity: Identity { node: NodeId(own.id), cluster }, members })
@@ -39,7 +39,7 @@ pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, E
 
 /// Returns the peer URLs of the other members in `--initial-cluster`.
 pub(super) fn other_peer_urls(config: &Config) -> Vec<Url> {
-    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let others = config.cluster.initial_members.iter().filter(|(name, _)| **name != config.name);
     others.flat_map(|(_, urls)| urls.iter().cloned()).collect()
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn match_members(config: &Config, membership: Membership) -> Ev
             ));
             // Compare the URLs literally, because resolving the name of a member that is gone can
             // take long.
-            let urls = config.initial_cluster[&config.name].to_strings();
+            let urls = config.cluster.initial_members[&config.name].to_strings();
             let own = membership.members.iter().find(|member| member.peer_urls == urls);
             Event::MembersMatched {
                 local_id: own.map(|member| NodeId(member.id)),
@@ -98,11 +98,11 @@ async fn match_all(
 ) -> Result<NodeId, ClusterFlagMismatch> {
     let mut members: Vec<&Member> = membership.members.iter().collect();
     members.sort_by_key(|member| member.id);
-    if members.len() != config.initial_cluster.len() {
+    if members.len() != config.cluster.initial_members.len() {
         return Err(ClusterFlagMismatch::MemberCount);
     }
-    let token = &config.initial_cluster_token;
-    let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
+    let token = &config.cluster.initial_token;
+    let mut listed: Vec<(&String, &Urls)> = config.cluster.initial_members.iter().collect();
     // Sort as etcd does, because the error message includes the last mismatch.
     listed.sort_by_key(|(_, urls)| ids::bootstrap_member(urls, token));
     let mut local_id = None;
@@ -162,13 +162,13 @@ fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), ClusterFlagM
 /// Checks that `--initial-cluster` and `--initial-advertise-peer-urls` have the same URLs for this
 /// member.
 async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterFlagMismatch> {
-    let (advertised, listed_urls) = (config.advertise_peer_urls.to_strings(), listed.to_strings());
+    let (advertised, listed_urls) = (config.peers.advertise_urls.to_strings(), listed.to_strings());
     let Err(cause) = check_same_addresses(&advertised, &listed_urls).await else { return Ok(()) };
     let missing = |from: &[String], all: &[String]| {
         all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
     };
     // etcd's messages show the advertised URLs as the value of `--initial-cluster`, too.
-    let cluster = format_initial_cluster([(&config.name, &config.advertise_peer_urls)]);
+    let cluster = format_initial_cluster([(&config.name, &config.peers.advertise_urls)]);
     let unadvertised = missing(&advertised, &listed_urls);
     if !unadvertised.is_empty() {
         let listed: Vec<_> =

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::PeerPatience;
 use lifecycle::bootstrap_check::{BootstrapCheck, Effect, Event};
 use tokio::time::sleep;
@@ -16,7 +16,7 @@ use crate::peer_client;
 use crate::timelines::member_view;
 
 /// Runs the check until it stops the member, or until the future is dropped.
-pub(super) async fn run(mut check: BootstrapCheck, ctx: Arc<MemberContext>, handle: Handle) {
+pub(super) async fn run(mut check: BootstrapCheck, ctx: Arc<MemberContext>, handle: MemberHandle) {
     let mut event = Event::Done;
     loop {
         let effect = check.next(std::mem::replace(&mut event, Event::Done));
@@ -24,13 +24,13 @@ pub(super) async fn run(mut check: BootstrapCheck, ctx: Arc<MemberContext>, hand
             Effect::Observe => event = Event::Observed(member_view(&handle)),
             Effect::Pause(delay) => sleep(delay).await,
             Effect::AwaitLeaderLoss => {
-                let mut leading = handle.watch_leading();
+                let mut leading = handle.cluster().watch_leader_status();
                 let lost = leading.wait_for(|current| current.leadership.leader.is_none()).await;
                 drop(lost.expect("the handle keeps the channel open"));
             }
             Effect::FetchMembers(members) => {
                 let (dialer, timeline) =
-                    (ctx.dialer(), handle.peek(|it| Arc::clone(it.timeline())));
+                    (ctx.dialer(), handle.cluster().peek(|it| Arc::clone(it.timeline())));
                 let lists = join_all(
                     members
                         .iter()

@@ -5,11 +5,11 @@
 //! as the transport starts.
 //!
 //! In a mixed cluster, which has both etcd and etcdd members, a member uses
-//! `Handle::compare_beside_etcd` instead.
+//! `MemberHandle::compare_beside_etcd` instead.
 
 use std::sync::Arc;
 
-use host::{Error as HostError, Handle, KeyspaceHash};
+use host::{Error as HostError, KeyspaceHash, MemberHandle};
 use proto::etcdserverpb::RangeRequest;
 use state::read;
 use tracing::{info, warn};
@@ -25,17 +25,17 @@ use crate::Error;
 ///
 /// Returns an error if a peer's data differs, unless a majority of the voters has this member's
 /// hash.
-pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
+pub(crate) async fn check(handle: &MemberHandle) -> Result<(), Error> {
     let local_id = handle.identity().node;
     info!("local-member-id" = %local_id, "starting initial corruption check");
     let fetch_error = |error: HostError| {
         Error::Inconsistent(format!("{local_id} failed to fetch hash ({error})"))
     };
-    let local = handle.hash(local_id, Revision(0)).await.map_err(fetch_error)?;
-    let members = Arc::clone(&handle.published().members);
+    let local = handle.keyspace().hash(local_id, Revision(0)).await.map_err(fetch_error)?;
+    let members = Arc::clone(&handle.cluster().published().members);
     let (mut has_mismatch, mut agreeing) = (false, vec![local_id]);
     for id in members.current.keys().copied().filter(|id| *id != local_id) {
-        match handle.hash(id, local.revision).await {
+        match handle.keyspace().hash(id, local.revision).await {
             Ok(remote) if remote.hash == local.hash => agreeing.push(id),
             Ok(_) if is_empty_compaction_hash(handle, &local, id).await => {
                 warn!("remote-peer-id" = %id, "cannot compare hashes: remote peer has compacted");
@@ -67,16 +67,16 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
 /// Returns whether the peer's hash comes from a compaction at a revision that has no keys. By
 /// etcd's rules, such a hash covers different key versions than the hash of a member that has not
 /// compacted yet.
-async fn is_empty_compaction_hash(handle: &Handle, local: &KeyspaceHash, id: NodeId) -> bool {
+async fn is_empty_compaction_hash(handle: &MemberHandle, local: &KeyspaceHash, id: NodeId) -> bool {
     let (key, range_end, revision) = ("\0".into(), "\0".into(), local.revision.0);
     let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
-    let counted = handle.read(move |state| read::range(state, &all)).await;
+    let counted = handle.keyspace().read(move |state| read::range(state, &all)).await;
     if !matches!(counted, Ok(Ok(found)) if found.count == 0) {
         return false;
     }
     // Hashing a negative revision reads nothing, and returns the peer's current compaction
     // revision.
-    let current = handle.hash(id, Revision(-1)).await;
+    let current = handle.keyspace().hash(id, Revision(-1)).await;
     current.is_ok_and(|current| {
         current.compacted >= local.revision && current.compacted > local.compacted
     })

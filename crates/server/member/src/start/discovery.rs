@@ -17,17 +17,17 @@ pub(crate) async fn discover(ctx: &MemberContext) -> Result<Config, Error> {
         found.map_err(|why| format!("error setting up initial cluster: {why}"))
     } else if token.is_empty() {
         return Ok(config);
-    } else if config.initial_cluster_state == ClusterState::Existing {
+    } else if config.cluster.initial_state == ClusterState::Existing {
         Err("discovery URL should not be set when joining existing initial cluster".to_owned())
     } else {
-        config.initial_cluster_token.clone_from(token);
+        config.cluster.initial_token.clone_from(token);
         let found = service::discover_members(&config).await;
         found.map_err(|why| format!("failed to join discovery cluster ({why})"))
     };
-    config.initial_cluster = found.map_err(Error::Bootstrap)?;
+    config.cluster.initial_members = found.map_err(Error::Bootstrap)?;
     // Check the consensus and transport again, because they were chosen before the members were
     // known.
-    let members = config.initial_cluster.len();
+    let members = config.cluster.initial_members.len();
     if let Some(max) = ctx.chosen.consensus.members_max().filter(|max| members > *max) {
         return Err(Error::Bootstrap(format!(
             "discovery has found {members} members, but --consensus supports at most {max}"

@@ -51,12 +51,12 @@ pub(super) struct EarlyPeerPort {
 
 impl EarlyPeerPort {
     pub(super) fn new(sockets: BoundSockets, config: &Config) -> Self {
-        let (urls, sharing) = (config.listen_peer_urls.clone(), port_sharing(config));
+        let (urls, sharing) = (config.peers.listen_urls.clone(), port_sharing(config));
         let (status, stop) =
             (watch::Sender::new(ConversionStatus::Starting), watch::Sender::new(false));
         let presence = watch::Sender::new(MachinePresence::Occupied("has data of etcd".into()));
         let presence_route = presence::startup_routes(config, presence.subscribe());
-        let machine_dir = config.cluster.autopilot.machine_dir.as_ref();
+        let machine_dir = config.autopilot.machine_dir.as_ref();
         Self {
             urls,
             sharing,
@@ -107,7 +107,8 @@ impl EarlyPeerPort {
         let (routes, options) =
             peer_routes(router, self.enrollment_routes.clone(), acceptor.cloned());
         let (workers, stop) = (ConnectionThreads::per_core(), self.stop.subscribe());
-        let serving = sockets.listen()?.serve(routes, workers, options, stop, Duration::ZERO);
+        let serving =
+            sockets.listen()?.serve_routers(routes, workers, options, stop, Duration::ZERO);
         self.serving.spawn(serving);
         Ok(())
     }

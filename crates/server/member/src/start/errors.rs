@@ -83,7 +83,7 @@ let leftover = leftover_marker_hint(&marker_path);
                     "{missing}, but {} has data of cluster {cluster_id}: check --journal and \
                      --journal-cluster; if both are right, the journal has lost the cluster: \
                      {JOURNAL_LOSS_REMEDY}",
-                    ctx.config.data_dir.display()
+                    ctx.config.storage.data_dir.display()
                 ),
                 None => {
  format!("{missing}, and --initial-cluster-state=existing does not create it") }
@@ -135,8 +135,9 @@ pub(super) fn wiped_message(id: NodeId, ctx: &MemberContext) -> String {
 /// Returns the exit message of a *fenced* member. Such a member must not run, because a restore or
 /// `--force-new-cluster` on another machine has replaced its cluster with a *successor*.
 pub(super) fn fenced_message(fence: &FenceReason, ctx: &MemberContext) -> String {
-    let flag = format!("--data-dir {}", shell_quote(&ctx.config.data_dir));
-    let log = ctx.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_quote(path)));
+    let flag = format!("--data-dir {}", shell_quote(&ctx.config.storage.data_dir));
+    let log =
+        ctx.config.storage.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_quote(path)));
     let log = String::from_iter(log);
     format!(
         "{fence}; to keep the successor, save this member's data with `etcdutl snapshot save \

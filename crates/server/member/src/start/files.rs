@@ -85,7 +85,7 @@ impl StartupStorage {
         ctx: &MemberContext,
         version: Version,
     ) -> Result<(), Error> {
-        state::open::seed(&*self.engine(ctx)?.0, version).map_err(Error::Engine)
+        state::mixed::seed(&*self.engine(ctx)?.0, version).map_err(Error::Engine)
     }
 
     pub(super) fn create_log(
@@ -163,30 +163,33 @@ pub(super) fn load_records(ctx: &MemberContext) -> Result<Event, Error> {
 
 /// Collects the flags and the stored records that concern forced starts and restores.
 fn recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
-    let (config, cluster, files) = (&ctx.config, &ctx.config.cluster, ctx.recovery_files());
+    let config = &ctx.config;
+    let files = ctx.recovery_files();
     // Ignore errors here. The inspection fails for an etcd data directory, and a later startup step
     // reports any other cause.
     let contents = ctx.data.inspect(&ctx.chosen.stores).ok();
-    let initial_members =
-        datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
+    let initial_members = datadir::etcd::bootstrap_members(
+        &config.cluster.initial_members,
+        &config.cluster.initial_token,
+    );
     let others = initial_members.into_iter().filter(|member| member.name != config.name);
     // A member that has data can start without the list of machines, so a read error is ignored.
-    let machine_dir = cluster.autopilot.machine_dir.clone().map(MachineDir);
+    let machine_dir = config.autopilot.machine_dir.clone().map(MachineDir);
     let machines = machine_dir.and_then(|directory| directory.peers().ok()).unwrap_or_default();
-    let machines = machines.iter().chain(&cluster.autopilot.peers);
+    let machines = machines.iter().chain(&config.autopilot.peers);
     Ok(RecoveryInputs {
-        flag: cluster.force_new.then(|| ForceFlag {
-            is_one_shot: cluster.is_force_one_shot(),
-            token: cluster.force_again.clone(),
-            id: cluster.force_id.clone(),
-            is_part_of_join: cluster.force_has_more_steps,
-            needs_join: cluster.autopilot.machine_dir.is_some(),
+        flag: config.recovery.force_new.then(|| ForceFlag {
+            is_one_shot: config.is_force_one_shot(),
+            token: config.recovery.force_again.clone(),
+            id: config.recovery.force_id.clone(),
+            is_part_of_join: config.recovery.force_has_more_steps,
+            needs_join: config.autopilot.machine_dir.is_some(),
         }),
         force: files.force_record()?,
         timeline: files.timeline()?,
         has_data: contents.as_ref().is_none_or(|it| it.has_engine && it.has_log),
         has_log: contents.is_some_and(|it| it.has_log),
-        peer_urls: config.advertise_peer_urls.to_strings().join(","),
+        peer_urls: config.peers.advertise_urls.to_strings().join(","),
         initial_peers: others.flat_map(|member| member.peer_urls).collect(),
         machine_peers: machines.map(ToString::to_string).collect(),
         restore_scope: timelines::restore_scope(config),
@@ -239,7 +242,7 @@ pub(super) fn extent_or_warn(extent: Result<DataExtent, impl Display>) -> Option
 
 /// Determines whether the data directory is in etcd's or etcdd's format, and what it contains.
 pub(super) fn inspect(ctx: &MemberContext) -> Result<Event, Error> {
-    let data_dir = &ctx.config.data_dir;
+    let data_dir = &ctx.config.storage.data_dir;
     if let Some(conversion) = ctx.etcd_conversion() {
         if conversion.is_needed()? {
             return Ok(Event::Inspected(DataDirKind::Etcd));

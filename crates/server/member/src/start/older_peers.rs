@@ -25,7 +25,7 @@ use crate::peer_client::{PeerDialer, PeerHttpError, get};
 /// Returns the first of `urls` at which a member of this cluster runs an older release.
 pub(super) async fn find(ctx: &MemberContext, urls: Vec<String>) -> Option<String> {
     let dialer = &ctx.dialer();
-    let own_urls = &ctx.config.advertise_peer_urls.to_strings();
+    let own_urls = &ctx.config.peers.advertise_urls.to_strings();
     let check = async |url: String| {
         let parsed = url.parse().ok()?;
         timeout(dialer.timeout, is_older(&parsed, own_urls, dialer)).await.ok()??.then_some(url)

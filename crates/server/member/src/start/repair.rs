@@ -84,8 +84,10 @@ async fn fetch_copy(
 /// repair themselves.
 async fn check_etcdd_only(ctx: &MemberContext, identity: Identity) -> Result<(), Error> {
     let config = &ctx.config;
-    let mut others =
-        datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
+    let mut others = datadir::etcd::bootstrap_members(
+        &config.cluster.initial_members,
+        &config.cluster.initial_token,
+    );
     others.retain(|member| member.name != config.name);
     let others =
         peer_client::probe(others, Some(identity.cluster), PeerPatience::Brief, ctx.dialer()).await;

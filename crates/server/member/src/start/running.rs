@@ -8,7 +8,7 @@ use api::Api;
 use datadir::DataDirLock;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use host::Handle;
+use host::MemberHandle;
 use lifecycle::bootstrap_check::BootstrapCheck;
 use lifecycle::force::ForceTiming;
 use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
@@ -35,7 +35,7 @@ const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A member whose threads are running. Dropping it aborts its background tasks.
 pub(crate) struct RunningMember {
-    pub(crate) handle: Handle,
+    pub(crate) handle: MemberHandle,
     /// Set once the member serves its peers.
     pub(crate) api: Option<Api>,
     pub(crate) autopilot_tasks: AutopilotTasks,
@@ -120,8 +120,8 @@ impl RunningMember {
         force: ForceTiming,
     ) -> Result<(), MemberFailure> {
         let config = MonitorConfig {
-            election_timeout: ctx.config.election_timeout,
-            has_autopilot: ctx.config.cluster.autopilot.is_on,
+            election_timeout: ctx.config.raft.election_timeout,
+            has_autopilot: ctx.config.autopilot.is_on,
             restore_sites: timelines::restore_scope(&ctx.config),
             force,
         };
@@ -129,11 +129,7 @@ impl RunningMember {
             ctx: Arc::clone(ctx),
             handle: self.handle.clone(),
             pilot: self.autopilot_tasks.pilot.clone(),
-            removal_claims: ctx
-                .resources
-                .removal_claims
-                .clone()
-                .expect("the member has no journal"),
+            removal_claims: ctx.removal_claims.clone().expect("the member has no journal"),
         };
         self.tasks.spawn(task.run(TimelineMonitor::new(config, ctx.recovery_files().timeline()?)));
         Ok(())
@@ -159,7 +155,7 @@ impl RunningMember {
 
     /// Runs the initial corruption check of a mixed cluster, which has both etcd and etcdd members.
     pub(super) async fn compare_with_etcd(&self) -> Result<(), MemberFailure> {
-        match self.handle.compare_beside_etcd().await {
+        match self.handle.cluster().compare_with_etcd().await {
             Ok(()) => Ok(()),
             Err(_) => Err(MemberFailure::Stopped(self.handle.stopped().await)),
         }
@@ -168,12 +164,12 @@ impl RunningMember {
 
 /// Waits until the member has published itself to the cluster, and has applied all committed
 /// entries. Fails if the member stops first.
-async fn wait_until_joined(handle: Handle) -> Result<(), host::Error> {
+async fn wait_until_joined(handle: MemberHandle) -> Result<(), host::Error> {
     handle.ready().await?;
     loop {
         // A restarted member can be ready without a leader. A linearizable read confirms that there
         // is one, and that this member has caught up.
-        match handle.linearize().await {
+        match handle.keyspace().linearize().await {
             done @ (Ok(()) | Err(host::Error::Stopped)) => return done,
             Err(_) => sleep(JOIN_RETRY_DELAY).await,
         }

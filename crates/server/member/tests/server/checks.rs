@@ -65,8 +65,9 @@ fn an_https_metrics_url_requires_a_certificate() {
 /// be stopped.
 fn corrupt_value(config: &Config, value: &[u8]) {
     let factory = Parts::compiled_in().engines.get("lsm").expect("it is compiled in");
-    let engine =
-        factory.open(&config.data_dir.join("member/lsm")).expect("no other process uses it");
+    let engine = factory
+        .open(&config.storage.data_dir.join("member/lsm"))
+        .expect("no other process uses it");
     let mut batch = Batch::new();
     for id in 0..=u8::MAX {
         let table = Table { id, name: "any" };
@@ -134,21 +135,21 @@ async fn assert_corrupt_member_is_identified(flags: &[&str]) {
     stop(c).await;
     corrupt_value(&config(2), b"a value to be spoilt");
     let c = start(config(2)).await;
-    let revision = c.handle().published().snapshot.revision().0;
+    let revision = c.host().keyspace().published().snapshot.revision().0;
     let compaction = Some(CompactionRequest { revision, physical: false });
-    let compact = || a.handle().execute(Command { compaction, ..Command::default() });
+    let compact = || a.host().keyspace().execute(Command { compaction, ..Command::default() });
     // Retry until the compaction is refused, either because it was already applied or because the
     // alarm is active.
     within("the compaction", async {
         while !matches!(compact().await, Err(host::Error::Refused(_))) {}
     })
     .await;
-    let mut published = a.handle().watch_published();
+    let mut published = a.host().keyspace().watch_published();
     let alarm_raised = published.wait_for(|state| state.alarms.any(AlarmType::Corrupt));
     let alarms =
         within("the alarm", alarm_raised).await.expect("it runs").alarms.of(AlarmType::Corrupt);
     let corrupt_ids: Vec<u64> = alarms.iter().map(|alarm| alarm.member_id).collect();
-    assert_eq!(corrupt_ids, [c.handle().identity().node.0]);
+    assert_eq!(corrupt_ids, [c.host().identity().node.0]);
     assert_eq!(compact().await, Err(Refusal::Corrupt.into()));
 }
 

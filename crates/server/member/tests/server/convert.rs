@@ -107,7 +107,9 @@ fn read_tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Returns the member's configuration with the given data directory, Raft log and engine.
 fn config_at(node: &TestNode, data: &Path, cluster: &str, (log, engine): (&str, &str)) -> Config {
     let extra_flags = [&*format!("--raft-log={log}"), &format!("--backend={engine}")];
-    Config { data_dir: data.to_owned(), ..node.config(cluster, &extra_flags) }
+    let mut config = node.config(cluster, &extra_flags);
+    config.storage.data_dir = data.to_owned();
+    config
 }
 
 /// Runs a member, fills it with data, and stops it. Returns the node and its keyspace hash, once

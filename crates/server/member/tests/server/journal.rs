@@ -35,15 +35,15 @@ async fn start(
 async fn a_restarted_member_has_its_keys_and_a_new_id_even_after_a_wipe() {
     let (node, journal) = (TestNode::new("one"), Arc::default());
     let member = start(&node, &journal, &[]).await.expect("it creates the cluster");
-    let first = member.handle().identity();
+    let first = member.host().identity();
     put(&node, "a", "1").await;
     stop(member).await;
     for is_wiped in [false, true] {
         if is_wiped {
-            fs::remove_dir_all(node.solo_config(&[]).data_dir).expect("it is there");
+            fs::remove_dir_all(node.solo_config(&[]).storage.data_dir).expect("it is there");
         }
         let member = start(&node, &journal, &[]).await.expect("it finds the cluster");
-        let identity = member.handle().identity();
+        let identity = member.host().identity();
         assert!(identity.cluster == first.cluster && identity.node != first.node);
         assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
         stop(member).await;
@@ -66,7 +66,7 @@ async fn corruption_after_a_reload_from_the_journal_schedules_no_second_repair()
         let (node, journal) = (TestNode::new("one"), Arc::<InMemoryJournal>::default());
         stop(start(&node, &journal, &[]).await.expect("it creates the cluster")).await;
         append_malformed_entry(journal.0.clone());
-        let repair = node.solo_config(&[]).data_dir.join("member/repair");
+        let repair = node.solo_config(&[]).storage.data_dir.join("member/repair");
         if is_repair {
             fs::create_dir_all(&repair).expect("the disk is writable");
             fs::write(repair.join("damaged"), "an earlier start").expect("the disk is writable");

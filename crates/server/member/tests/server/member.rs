@@ -27,12 +27,12 @@ async fn a_member_keeps_its_data_across_a_restart() {
 async fn an_incomplete_etcd_data_directory_is_not_modified() {
     let node = TestNode::new("one");
     let config = node.solo_config(&[]);
-    let snap = config.data_dir.join("member/snap");
+    let snap = config.storage.data_dir.join("member/snap");
     std::fs::create_dir_all(&snap).expect("it can be created");
     std::fs::write(snap.join("db"), "an etcd's").expect("it can be written");
     let error = Member::start(config.clone()).await.err().expect("the etcd data is incomplete");
     assert!(matches!(error, Error::DataDir(_)), "{error}");
-    assert_eq!(file_names(&config.data_dir.join("member")), ["snap"]);
+    assert_eq!(file_names(&config.storage.data_dir.join("member")), ["snap"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +67,7 @@ async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
     stop(member).await;
 
     let without_wal_dir = node.solo_config(&[]);
-    let log = without_wal_dir.data_dir.join("member/wal");
+    let log = without_wal_dir.storage.data_dir.join("member/wal");
     let error = Member::start(without_wal_dir).await.err().expect("its log is not there");
     let expected = format!(
         "the raft log in {} is missing, although this member has stored data up to index ",

@@ -74,7 +74,7 @@ async fn a_member_that_joins_etcd_enters_mixed_mode_before_it_receives_an_entry(
     let node = TestNode::new("one");
     let flags = ["--initial-cluster-state=existing", LONG_TIMEOUT];
     let config = node.config(&spawn_fake_etcd(&node, 5).await, &flags);
-    let placeholder = config.data_dir.join("member/snap/db");
+    let placeholder = config.storage.data_dir.join("member/snap/db");
     let starting = tokio::spawn(Member::start(config));
     block_in_place(|| until("the placeholder is written", || placeholder.exists()));
     starting.abort();

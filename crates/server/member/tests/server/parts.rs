@@ -47,7 +47,7 @@ async fn every_durable_component_keeps_its_data_across_a_restart() {
         let member = start(config()).await;
         put(&node, "a", "1").await;
         // A handle to the stopped member must not keep its files open.
-        let old_handle = member.handle().clone();
+        let old_handle = member.host().clone();
         stop(member).await;
         let member = start(config()).await;
         drop(old_handle);

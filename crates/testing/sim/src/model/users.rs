@@ -7,7 +7,7 @@ use proto::authpb::Permission;
 use proto::authpb::permission::Type;
 use proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthenticateResponse};
 use state::auth::{Auth, AuthRefusal, Caller, ROOT};
-use state::{Command, Verdict};
+use state::{Command, Outcome};
 use units::Index;
 
 use super::in_range;
@@ -43,7 +43,7 @@ impl AuthModel {
         &mut self,
         index: Index,
         command: &Command,
-    ) -> Result<Verdict, AuthRefusal> {
+    ) -> Result<Outcome, AuthRefusal> {
         if let Some(request) = &command.authenticate {
             if !self.is_enabled {
                 return Err(AuthRefusal::NotEnabled);
@@ -52,14 +52,14 @@ impl AuthModel {
             known.ok_or(AuthRefusal::LoginFailed)?;
             let token = format!("{}.{index}", request.simple_token);
             let response = AuthenticateResponse { token, ..AuthenticateResponse::default() };
-            return Ok(Verdict::Authenticate(response));
+            return Ok(Outcome::Authenticate(response));
         }
         self.check_root(command.header.as_ref().map_or("", |header| header.username.as_str()))?;
         let has_changed = self.apply_change(command)?;
         // As in etcd, enabling authentication is the only change that does not increment the
         // revision.
         self.revision += u64::from(has_changed && command.auth_enable.is_none());
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     }
 
     /// Returns whether the command would change any user, role or permission.

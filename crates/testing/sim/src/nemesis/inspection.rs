@@ -97,7 +97,7 @@ impl World {
             Some("publish a name")
         } else if state.downgrade.is_some() {
             Some("end the downgrade")
-        } else if state.open_version().is_none()
+        } else if state.mixed_version().is_none()
             && (state.cluster_version, state.level)
                 != (lowest_version, due_level.unwrap_or(state.level))
         {

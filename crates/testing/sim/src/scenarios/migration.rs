@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use state::open::ClusterTransition;
+use state::mixed::ClusterTransition;
 use state::{Level, MemberChange, Version};
 use units::NodeId;
 use upkeep::Checks;
@@ -30,7 +30,7 @@ type Condition = fn(&World) -> bool;
 fn all_members_are_at(world: &World, level: Level, version: Option<Version>) -> bool {
     world.live_ids().iter().all(|id| {
         let state = world.members[id].running.as_ref().map(|it| it.store.published());
-        state.is_some_and(|state| (state.level, state.open_version()) == (level, version))
+        state.is_some_and(|state| (state.level, state.mixed_version()) == (level, version))
     })
 }
 

@@ -232,7 +232,7 @@ impl World {
                 .try_for_each(|completion| checks.check_completion(id, completion))?;
         }
         for completion in completions {
-            if let Ok(state::Verdict::LeaseGrant(granted)) = &completion.result {
+            if let Ok(state::Outcome::LeaseGrant(granted)) = &completion.result {
                 member.lease_deadlines.record_renewal(*now, granted.id, granted.ttl);
             }
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use state::admission::{AvailableSpace, ProposedWrite, admit};
-use state::open::{ClusterTransition, transition};
+use state::mixed::{ClusterTransition, transition};
 use state::read::hash_kv;
 use state::{Command, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision};
@@ -90,7 +90,7 @@ impl World {
     /// Returns whether a member would propose this client command, given the features that its
     /// cluster supports.
     pub(crate) fn may_propose(&self, id: NodeId, command: &Command) -> bool {
-        match self.published_at(id).filter(|state| state.open_version().is_some()) {
+        match self.published_at(id).filter(|state| state.mixed_version().is_some()) {
             Some(open) => {
                 admit(&open, ProposedWrite::Command(command, AvailableSpace::UNLIMITED)).is_ok()
             }
@@ -155,7 +155,7 @@ impl World {
     /// and only reopening may lower its command level.
     pub(super) fn check_transitions(&mut self, state: &Published) -> Result<(), Violation> {
         let (model, index) = (&self.checks.model, state.applied.index);
-        let found = (state.open_version().is_some(), state.floor().map(|floor| floor.index));
+        let found = (state.mixed_version().is_some(), state.floor().map(|floor| floor.index));
         let expected = (model.is_mixed, model.floor_at(index));
         ensure!(found == expected, "openness and floor at {index} are {found:?}, not {expected:?}");
         let Some(previous) = self.newest_state.clone() else { return Ok(()) };

@@ -8,7 +8,7 @@ use lifecycle::{
     DataDirKind, Effect, Event, FailureCause, InitialCluster, Lifecycle, LogSummary, MemberView,
     Membership, RepairMarker, RunOptions, StartFlags, StartRecord, StopReason,
 };
-use transport::{PeerProgram, Standing};
+use transport::{MixedStatus, PeerProgram};
 use units::NodeId;
 
 use super::{MemberEvent, World};
@@ -132,7 +132,7 @@ impl World {
             Effect::CreateEngine => member.disk.create_engine(),
             Effect::EnableMixedMode(version) => {
                 *loaded = None;
-                or_stop(state::open::seed(&member.disk.open_engine()?, version))?;
+                or_stop(state::mixed::seed(&member.disk.open_engine()?, version))?;
                 self.count("joiner seeded");
             }
             Effect::CreateLog(identity) => drop(member.disk.open_log(identity)?),
@@ -215,9 +215,9 @@ impl World {
 
     /// Probes the members. All of them report whether this is a mixed cluster, which etcd can join.
     fn probe(&self, members: Vec<state::Member>) -> Vec<ProbedPeer> {
-        let open = self.newest_state.as_ref().and_then(|state| state.open_version());
-        let mut status = Standing::default();
-        status.open_at = open.map(|version| [version.major, version.minor, version.patch]);
+        let open = self.newest_state.as_ref().and_then(|state| state.mixed_version());
+        let mut status = MixedStatus::default();
+        status.mixed_version = open.map(|version| [version.major, version.minor, version.patch]);
         let finding = ProbeOutcome::Runs(PeerProgram::Etcdd(status), None);
         members.into_iter().map(|member| ProbedPeer { member, outcome: finding.clone() }).collect()
     }

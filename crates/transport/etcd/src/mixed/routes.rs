@@ -29,7 +29,7 @@ impl RouteKind {
     pub(super) fn for_implementation(server: PeerProgram) -> Self {
         match server {
             PeerProgram::Etcd(_) => Self::Etcd,
-            PeerProgram::Etcdd(status) if status.suits_open_cluster() => Self::Native,
+            PeerProgram::Etcdd(status) if status.suits_mixed_cluster() => Self::Native,
             _ => Self::Incompatible,
         }
     }

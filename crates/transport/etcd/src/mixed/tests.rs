@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use transport::memory::{Memory, Network};
 use transport::suite::Recorder;
 use transport::{
-    CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Sink, Source, Standing,
+    CallError, CallTicket, ETCD_SNAPSHOT, Lane, MixedStatus, Peer, PeerProgram, Sink, Source,
     Transport, UnreadableSnapshot,
 };
 use units::{ClusterId, NodeId};
@@ -53,7 +53,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(status: Standing, endpoints: impl FnOnce(&Runtime) -> Router) -> Self {
+    fn new(status: MixedStatus, endpoints: impl FnOnce(&Runtime) -> Router) -> Self {
         let runtime = Runtime::new().expect("threads can be started");
         let (network, address) = (Network::default(), free_address());
         let endpoints = Arc::new(Mutex::new(endpoints(&runtime)));
@@ -117,15 +117,15 @@ fn new_transport(
     )
 }
 
-fn mixed_status() -> Standing {
-    let mut status = Standing::default();
-    status.open_at = Some([3, 5, 0]);
+fn mixed_status() -> MixedStatus {
+    let mut status = MixedStatus::default();
+    status.mixed_version = Some([3, 5, 0]);
     status
 }
 
 /// Returns the status of a cluster that was mixed, and has been switched to etcdd-only.
-fn migrated_status() -> Standing {
-    let mut status = Standing::default();
+fn migrated_status() -> MixedStatus {
+    let mut status = MixedStatus::default();
     status.level = 7;
     status.can_reopen = true;
     status
@@ -141,7 +141,7 @@ fn etcd_endpoints() -> Router {
     version_endpoint("3.5.33").route("/raft/probing", get(move || ready(probing)))
 }
 
-fn etcdd_endpoints(status: Standing, runtime: &Runtime) -> Router {
+fn etcdd_endpoints(status: MixedStatus, runtime: &Runtime) -> Router {
     let peer = Arc::new(new_transport(PEER, &Network::default(), runtime, Recorder::new()));
     peer.set_standing(status);
     // This extra route owns the transport, which keeps it alive while its endpoints are served.
@@ -207,7 +207,7 @@ fn the_native_transport_does_not_keep_dialing_etcd() {
 
 #[test]
 fn an_incompatible_peer_is_blocked_but_an_unlisted_member_is_not() {
-    for server in [PeerProgram::EtcddWithoutOpenClusters, PeerProgram::Etcdd(Standing::default())] {
+    for server in [PeerProgram::EtcddWithoutMixedMode, PeerProgram::Etcdd(MixedStatus::default())] {
         let fixture = Fixture::new(mixed_status(), |runtime| match server {
             PeerProgram::Etcdd(status) => etcdd_endpoints(status, runtime),
             _ => version_endpoint("3.7.1"),

@@ -19,7 +19,7 @@ use tls::Settings;
 use tls::authority::{Authority, Subject};
 use tokio::runtime::Runtime;
 use transport::{
-    CallError, CallTicket, ETCD_SNAPSHOT, Lane, Peer, PeerProgram, Source, Standing, Transport,
+    CallError, CallTicket, ETCD_SNAPSHOT, Lane, MixedStatus, Peer, PeerProgram, Source, Transport,
     UnreadableSnapshot,
 };
 use transport_etcd::{ExpectedCluster, ProbeError, Prober};
@@ -141,7 +141,7 @@ fn streams_carry_messages_until_the_cluster_becomes_etcdd_only() {
     send_until_delivered(&one, &two, Lane::Append, MessageType::MsgAppResp);
     send_until_delivered(&one, &two, Lane::Heartbeat, MessageType::MsgHeartbeat);
     assert!(two.etcd.traffic(NodeId(1)).unwrap().received_bytes > 0);
-    one.etcd.set_standing(Standing::default());
+    one.etcd.set_standing(MixedStatus::default());
     until("the streams have ended", || two.etcd.connected(NodeId(1)).is_none());
 }
 
@@ -242,7 +242,7 @@ fn invalid_requests_get_the_same_http_statuses_as_from_etcd() {
     one.etcd.set_removed(&[NodeId(2)]);
     assert_eq!(one.status_of(STREAM, &peer_headers(2), b""), 410);
     assert_eq!(one.status_of("POST /raft", &peer_headers(2), &heartbeat), 403);
-    one.etcd.set_standing(Standing::default());
+    one.etcd.set_standing(MixedStatus::default());
     assert_eq!(one.status_of(STREAM, &peer_headers(2), b""), 410);
     assert_eq!(one.status_of("POST /raft", &peer_headers(2), &heartbeat), 403);
     for request in [STREAM, "POST /raft", "POST /leases", "GET /raft/probing"] {
@@ -280,7 +280,7 @@ fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
     assert_eq!(probe(&[absent.clone(), etcd.clone()].concat()), Ok(PeerProgram::Etcd([3, 5, 33])));
     assert_eq!(runtime.block_on(prober.probe(&etcd)).unwrap().cluster_version, Some([3, 5, 0]));
     let old_etcdd = serve_endpoints(&runtime, version_endpoint());
-    assert_eq!(probe(&old_etcdd), Ok(PeerProgram::EtcddWithoutOpenClusters));
+    assert_eq!(probe(&old_etcdd), Ok(PeerProgram::EtcddWithoutMixedMode));
 
     let member = TestMember::start(&runtime, 1, &Settings::default());
     assert!(matches!(probe(&member.peer.urls), Err(ProbeError::Absent(_))));

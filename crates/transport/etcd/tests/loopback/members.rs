@@ -16,7 +16,7 @@ use tls::{Acceptor, Settings};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use transport::suite::Recorder;
-use transport::{Peer, Standing};
+use transport::{MixedStatus, Peer};
 use transport_etcd::EtcdTransport;
 use units::{ClusterId, NodeId};
 use upkeep::peer_rpc::{self, PeerRequest};
@@ -27,9 +27,9 @@ fn renew(request: Bytes) -> Option<Bytes> {
     Some(peer_rpc::PeerResponse::Renewed(id).into_wire())
 }
 
-pub(crate) fn mixed_status() -> Standing {
-    let mut status = Standing::default();
-    status.open_at = Some([3, 5, 0]);
+pub(crate) fn mixed_status() -> MixedStatus {
+    let mut status = MixedStatus::default();
+    status.mixed_version = Some([3, 5, 0]);
     status
 }
 

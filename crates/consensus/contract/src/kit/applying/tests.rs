@@ -39,7 +39,7 @@ fn entries_that_are_read_beyond_the_request_are_not_applied() {
     let handed = progress.read(Index(2), &entries(2, 5));
     assert_eq!(handed, Some(Effect::Apply { entries: entries(2, 3) }));
     assert_eq!(progress.read(Index(2), &entries(2, 5)), None, "the entries were requested once");
-    assert_eq!(progress.handed(), Index(3));
+    assert_eq!(progress.delivered(), Index(3));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn the_result_of_a_canceled_read_is_ignored() {
     assert!(progress.next(Index(5), &log, 1 << 20).is_some());
     progress.stop();
     assert_eq!(progress.read(Index(2), &entries(2, 5)), None);
-    assert_eq!(progress.handed(), Index(1));
+    assert_eq!(progress.delivered(), Index(1));
 }
 
 #[test]
@@ -74,5 +74,5 @@ fn a_batch_waits_until_it_fits_the_byte_limit() {
     assert_eq!(progress.next(Index(5), &log, two_entries_bytes + 1), None, "the group is not done");
     progress.done(Index(2));
     assert!(progress.next(Index(3), &log, two_entries_bytes + 1).is_some());
-    assert_eq!((progress.handed(), progress.applied()), (Index(3), Index(2)));
+    assert_eq!((progress.delivered(), progress.applied()), (Index(3), Index(2)));
 }

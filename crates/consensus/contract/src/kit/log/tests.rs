@@ -109,9 +109,9 @@ fn entries_replaced_during_a_read_are_discarded() {
         log.push(entry(index, term));
     }
     let read = [entry(1, 1), entry(2, 1), entry(3, 2)];
-    assert_eq!(log.genuine(Index(1), &read).len(), 2);
-    assert_eq!(log.genuine(Index(2), &read[1..]).len(), 1);
-    assert!(log.genuine(Index(2), &read).is_empty(), "they begin elsewhere");
+    assert_eq!(log.still_valid(Index(1), &read).len(), 2);
+    assert_eq!(log.still_valid(Index(2), &read[1..]).len(), 1);
+    assert!(log.still_valid(Index(2), &read).is_empty(), "they begin elsewhere");
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl V2Permissions {
         caller: &Caller,
     ) -> Result<Caller, Failure> {
         let (is_enabled, revision) =
-            shared.handle.peek(|state| (state.auth.is_enabled(), state.auth.revision()));
+            shared.keyspace.peek(|state| (state.auth.is_enabled(), state.auth.revision()));
         let mut caller = caller.clone();
         match self {
             Self::V3Root { name, has_password: true } => {
@@ -179,7 +179,7 @@ async fn v3_root_name(
     basic_auth: Option<&Basic>,
     login: &mut V2Login,
 ) -> Result<Option<String>, Status> {
-    if !shared.handle.peek(|state| state.auth.is_enabled()) {
+    if !shared.keyspace.peek(|state| state.auth.is_enabled()) {
         return Ok(None);
     }
     let name = if let Some(Basic { name, password }) = basic_auth {
@@ -197,7 +197,7 @@ async fn v3_root_name(
 }
 
 fn is_v3_root(shared: &ApiContext, name: &str) -> bool {
-    shared.handle.peek(|state| state.auth.is_enabled() && state.auth.check_root(name).is_ok())
+    shared.keyspace.peek(|state| state.auth.is_enabled() && state.auth.check_root(name).is_ok())
 }
 
 /// Returns whether v2 authentication is enabled. Fails if only v3 authentication is.

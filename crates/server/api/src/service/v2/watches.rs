@@ -68,7 +68,7 @@ impl V2Watchers {
     /// Spawns a task that tracks the v2 store's index until the last clone of the result is
     /// dropped.
     pub(super) fn new(shared: &ApiContext) -> Self {
-        let mut published = shared.handle.watch_published();
+        let mut published = shared.keyspace.watch_published();
         let (sender, index) = watch::channel(0_u64);
         tokio::spawn(async move {
             loop {
@@ -100,7 +100,7 @@ impl V2Watchers {
         query: &Query,
         wait_index: u64,
     ) -> Result<(Events, u64), Failure> {
-        let index = self.shared.handle.peek(Published::v2_summary).index;
+        let index = self.shared.keyspace.peek(Published::v2_summary).index;
         let slot = self.shared.acquire_watcher_slot(v3_user)?;
         let bytes = WATCH_BYTES + 2 * query.path.relative().len();
         let memory = charge_watcher(self.shared.handle.memory(), bytes)?;
@@ -136,7 +136,7 @@ impl V2Watchers {
         task.spawn(async move {
             let _permit = read_permits.acquire().await.map_err(|_| host::Error::Stopped)?;
             let reader_handle = handle.clone();
-            handle.read_on(move || read(&reader_handle.published())).await
+            handle.keyspace().read_next(move || read(&reader_handle.keyspace().published())).await
         });
         let result = task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?;
         result.map_err(error::from_read_error)?.map_err(error::from_refusal)
@@ -171,7 +171,7 @@ impl V2WatchStream {
     async fn scan_history(&mut self) -> Result<(), Failure> {
         let (mut cursor, user) = (self.cursor.clone(), self.v3_user.clone());
         let shared = &self.watchers.shared;
-        let index = shared.handle.peek(Published::v2_summary).index;
+        let index = shared.keyspace.peek(Published::v2_summary).index;
         let is_nearly_caught_up = index.saturating_sub(cursor.next_index()) < INLINE_EVENTS_MAX;
         let poll = move |state: &Published| {
             read_if_permitted(state, &user, move |store| Ok((cursor.poll(store)?, cursor)))

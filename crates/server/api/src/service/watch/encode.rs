@@ -3,7 +3,7 @@
 //! The events of one revision form one message, unless the client accepts fragments (several
 //! smaller messages, as in etcd). A message can therefore be as large as the keyspace. A large
 //! message is measured first, and then encoded in chunks while the client receives it. Each chunk
-//! is a [`WatchPiece`], and the client sees only their concatenation.
+//! is a [`WatchChunk`], and the client sees only their concatenation.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 use proto::Reason;
 use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
-use services::WatchPiece;
+use services::WatchChunk;
 use services::refusal::{self, NO_WATCHER};
 use state::{Fault, Published, Snapshot};
 use tonic::Status;
@@ -59,7 +59,7 @@ pub(super) struct WatchEncoder {
 ///
 /// The value is `None` if the message cannot be completed. This happens when a compaction removes
 /// its events or previous values, and no snapshot retains them.
-pub(super) type EncodedChunk = Option<(WatchPiece, Option<WatchEncoder>)>;
+pub(super) type EncodedChunk = Option<(WatchChunk, Option<WatchEncoder>)>;
 
 /// An event to encode: the position after it, its revision, and the event itself.
 type PendingEvent<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
@@ -184,11 +184,11 @@ impl WatchEncoder {
         }
         (self.next_position, self.remaining) = (next_position, (events_left, bytes_left));
         let chunk = if is_continuation {
-            WatchPiece::new(WatchResponse { events, ..WatchResponse::default() }, None)
+            WatchChunk::new(WatchResponse { events, ..WatchResponse::default() }, None)
         } else {
             let fields = WatchResponse { events, fragment, ..self.envelope.clone() };
             let message_len = fields.encoded_len() + bytes_left;
-            WatchPiece::new(fields, Some(message_len))
+            WatchChunk::new(fields, Some(message_len))
         };
         Ok(Some((chunk, self.into_rest(source))))
     }

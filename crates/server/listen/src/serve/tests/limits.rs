@@ -62,7 +62,7 @@ async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watc
         (for_all_clients(router), listen_on_free_port().await.with_memory_budget(memory.clone()));
     let address = listeners.address().expect("the socket is bound");
     let (stop, stopped) = watch::channel(false);
-    tokio::spawn(listeners.serve(
+    tokio::spawn(listeners.serve_routers(
         service,
         ConnectionThreads::on_current_runtime(),
         Options::PEERS,
@@ -80,7 +80,7 @@ async fn serve_with(router: Router, options: Options) -> SocketAddr {
     let stopped = stop.subscribe();
     tokio::spawn(async move {
         listeners
-            .serve(
+            .serve_routers(
                 for_all_clients(router),
                 ConnectionThreads::on_current_runtime(),
                 options,

@@ -52,7 +52,8 @@ async fn start_server(
         let name = format!("{:?}", connection.certificate);
         router.clone().route("/name", get(async move || name))
     };
-    let serving = bound.serve(service, workers, options, stopped, WAIT_MAX);
+    let serving =
+        bound.serve_routers(std::sync::Arc::new(service), workers, options, stopped, WAIT_MAX);
     let serving = tokio::spawn(serving);
     TlsFixture { address, connector, settings, stop, serving, directory }
 }

@@ -21,7 +21,7 @@ pub(super) enum DnsDiscoveryError {
     #[error("cannot find local etcd member {name:?} in SRV records")]
     NotListed { name: String },
     #[error("{secure}; {plain}")]
-    NoRecords { secure: String, plain: String },
+    NoRecords { secure: Box<srv::DiscoveryError>, plain: Box<srv::DiscoveryError> },
     #[error("lookup {host}: {error}")]
     NoAddress { host: String, error: std::io::Error },
     #[error("{0}; give that host an address, or delete its SRV record")]
@@ -35,7 +35,7 @@ pub(super) async fn discover_members(
     domain: &Domain,
 ) -> Result<BTreeMap<String, Urls>, DnsDiscoveryError> {
     let mut own = BTreeMap::new();
-    for url in config.advertise_peer_urls.iter().filter(|url| !url.is_unix()) {
+    for url in config.peers.advertise_urls.iter().filter(|url| !url.is_unix()) {
         own.extend(resolve(url).await?.into_iter().map(|address| (address, url)));
     }
     let mut numbers =
@@ -45,7 +45,7 @@ pub(super) async fn discover_members(
         let addresses = match resolve(url).await {
             Ok(addresses) => addresses,
             // A joining member compares its list with the cluster's, so it may skip a record.
-            Err(error) if config.initial_cluster_state == ClusterState::Existing => {
+            Err(error) if config.cluster.initial_state == ClusterState::Existing => {
                 warn_skipped(&error.to_string());
                 continue;
             }
@@ -79,10 +79,15 @@ async fn lookup_srv(domain: Domain) -> Result<Urls, DnsDiscoveryError> {
     let urls = match found? {
         [Ok(secure), Ok(plain)] => [secure, plain].concat(),
         [Ok(urls), Err(why)] | [Err(why), Ok(urls)] => {
-            warn_skipped(&why);
+            warn_skipped(&why.to_string());
             urls
         }
-        [Err(secure), Err(plain)] => return Err(DnsDiscoveryError::NoRecords { secure, plain }),
+        [Err(secure), Err(plain)] => {
+            return Err(DnsDiscoveryError::NoRecords {
+                secure: secure.into(),
+                plain: plain.into(),
+            });
+        }
     };
     Ok(Urls::parse(&urls)?)
 }

@@ -44,7 +44,7 @@ pub(super) async fn discover_members(
     config: &Config,
 ) -> Result<BTreeMap<String, Urls>, DiscoveryServiceError> {
     info!("Bootstrapping cluster using v3 discovery.");
-    let (token, urls) = (&config.cluster.discovery_token, &config.advertise_peer_urls);
+    let (token, urls) = (&config.cluster.discovery_token, &config.peers.advertise_urls);
     let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
     let client = Client::new(config.cluster.discovery_client.clone());
     let session = DiscoverySession {

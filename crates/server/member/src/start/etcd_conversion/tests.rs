@@ -24,7 +24,7 @@ fn config_of(setup: &MemberSetup, cluster: &str) -> Config {
 
 fn start(setup: &MemberSetup, cluster: &str, data_dir: PathBuf) -> StartTask {
     let mut config = config_of(setup, cluster);
-    config.data_dir = data_dir;
+    config.storage.data_dir = data_dir;
     tokio::spawn(Member::start(config))
 }
 
@@ -90,7 +90,7 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
 
     // The second member starts converting for a mixed cluster, and exits before it has finished.
     let config = config_of(&setups[1], &cluster);
-    let bound = BoundSockets::bind(&config.listen_peer_urls, PortSharing::Exclusive).await;
+    let bound = BoundSockets::bind(&config.peers.listen_urls, PortSharing::Exclusive).await;
     let mut port = EarlyPeerPort::new(bound.expect("the address is free"), &config);
     port.announce_conversion(ConversionStatus::ToMixed, None).expect("it listens");
     let is_past_waiting =

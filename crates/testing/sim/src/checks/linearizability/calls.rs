@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use node::Ticket;
 use proto::etcdserverpb::request_op::Request;
 use proto::spliced::Response;
-use state::{Command, Refusal, Verdict};
+use state::{Command, Outcome, Refusal};
 
 use super::spec::{CallOutcome, Operation};
 use crate::workload::{ClientRequest, Query, QueryResponse};
@@ -112,13 +112,13 @@ fn write_operation(command: &Command) -> Option<Operation> {
 
 impl CallOutcome {
     /// Converts the result of a write.
-    pub(crate) fn from_write(result: &Result<Verdict, Refusal>) -> Self {
+    pub(crate) fn from_write(result: &Result<Outcome, Refusal>) -> Self {
         match result {
-            Ok(Verdict::Put(put)) => Self::Response(Response::ResponsePut(put.clone())),
-            Ok(Verdict::DeleteRange(delete)) => {
+            Ok(Outcome::Put(put)) => Self::Response(Response::ResponsePut(put.clone())),
+            Ok(Outcome::DeleteRange(delete)) => {
                 Self::Response(Response::ResponseDeleteRange(delete.clone()))
             }
-            Ok(Verdict::Txn(txn)) => Self::Response(Response::ResponseTxn(txn.clone())),
+            Ok(Outcome::Txn(txn)) => Self::Response(Response::ResponseTxn(txn.clone())),
             Ok(_) => Self::Done,
             Err(refusal) => Self::from_refusal(*refusal),
         }

@@ -9,7 +9,7 @@ use mvcc::{Changes, Event, EventKind, Previous};
 use prost::Message;
 use proto::etcdserverpb::{CompactionRequest, PutRequest, ResponseHeader, WatchResponse};
 use proto::mvccpb;
-use services::WatchPiece;
+use services::WatchChunk;
 use state::{Command, Machine, Published};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 use watch::{Body, Delivery, PendingResponse, Response, RevisionEvents, WatchId, WatchRejection};
@@ -70,7 +70,7 @@ fn decode_all_in(
         while let Some(encoder) = rest {
             let encoded = encoder.next_chunk(limits, published).expect("memory has no faults");
             let (fields, begins);
-            (WatchPiece { fields, begins, .. }, rest) = encoded.expect("nothing is compacted");
+            (WatchChunk { fields, begins, .. }, rest) = encoded.expect("nothing is compacted");
             assert!(fields.events.len() <= chunk_bytes);
             messages.extend(begins.map(|length| (length, Vec::new())));
             messages.last_mut().expect("a message was started").1.extend(fields.encode_to_vec());

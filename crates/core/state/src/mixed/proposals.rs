@@ -1,7 +1,7 @@
 //! Restricts what a member of a mixed cluster may propose, and encodes its proposals so that the
 //! etcd members can apply them.
 //!
-//! A mixed cluster is one that etcd can join. Messages call it *open* for etcd, and `open_version`
+//! A mixed cluster is one that etcd can join. Messages call it *open* for etcd, and `mixed_version`
 //! is the etcd version that it accepts. It stays at the first command [`Level`], which enables none
 //! of etcdd's own features.
 
@@ -75,12 +75,12 @@ impl Published {
     /// etcdd-only cluster forbids nothing. This does not read the engine.
     #[must_use]
     pub fn forbids(&self, command: &Command) -> Option<Forbidden> {
-        let open_version = self.open_version?;
+        let mixed_version = self.mixed_version?;
         let etcd_3_4 = Version::etcd(4);
-        let has_etcd_3_4 = open_version == etcd_3_4 || self.cluster_version == Some(etcd_3_4);
+        let has_etcd_3_4 = mixed_version == etcd_3_4 || self.cluster_version == Some(etcd_3_4);
         match CommandOp::of(command) {
             CommandOp::V2(_) => {
-                v2_sync_time_ns(command, open_version).is_none().then_some(Forbidden::V2Api)
+                v2_sync_time_ns(command, mixed_version).is_none().then_some(Forbidden::V2Api)
             }
             CommandOp::ChangeLimits(_) => Some(Forbidden::Limits),
             CommandOp::RecordBackup(_) | CommandOp::SetRegistry(_) => Some(Forbidden::Registry),
@@ -97,7 +97,7 @@ impl Published {
             CommandOp::ChangeUsers(change) if has_etcd_3_4 => {
                 change.password().map(|_| Forbidden::Password)
             }
-            CommandOp::Alarm(request) if open_version < Version::etcd(6) => {
+            CommandOp::Alarm(request) if mixed_version < Version::etcd(6) => {
                 activates_unknown_alarm(request, has_etcd_3_4).then_some(Forbidden::AlarmType)
             }
             _ => None,
@@ -107,7 +107,7 @@ impl Published {
     /// Like [`forbids`](Self::forbids), for a membership change.
     #[must_use]
     pub fn forbids_change(&self, change: &MemberChange) -> Option<Forbidden> {
-        let version = self.open_version?;
+        let version = self.mixed_version?;
         let urls = match change {
             MemberChange::Add(member) => &member.peer_urls,
             MemberChange::Update { id, peer_urls } => {
@@ -125,12 +125,12 @@ impl Published {
     /// Encodes a command for a log entry, so that all members of this cluster can apply it.
     #[must_use]
     pub fn encode(&self, command: &Command) -> Bytes {
-        let Some(version) = self.open_version else { return encode(command) };
+        let Some(version) = self.mixed_version else { return encode(command) };
         let id = command.header.as_ref().map_or(command.id, |header| header.id);
         if let Some(time_ns) = v2_sync_time_ns(command, version) {
             return V2Request::sync(id, time_ns).encode_to_vec().into();
         }
-        // Check `open_version`, not the cluster version. A new member sees old cluster versions
+        // Check `mixed_version`, not the cluster version. A new member sees old cluster versions
         // while it replays the log, and this v2 request would crash etcd 3.7.
         if version == Version::etcd(4)
             && let CommandOp::SetAttributes(set) = CommandOp::of(command)
@@ -161,7 +161,7 @@ impl Published {
     /// member out of service.
     #[must_use]
     pub fn admits_proposal(&self, data: &Bytes) -> bool {
-        match (decode(data.clone()), self.open_version) {
+        match (decode(data.clone()), self.mixed_version) {
             (decoded, None) => decoded.is_ok(),
             (Ok(command), Some(_)) => {
                 // The level marker is the prefix of a command that needs a higher level. Such a

@@ -23,6 +23,7 @@ use crate::Command;
 use crate::apply::context::ApplyContext;
 use crate::codec::operation::{ClusterTransition, MembersDigest, OwnCommand};
 use crate::level::{CommonVersion, Level, Version};
+use crate::outcome::Outcome;
 use crate::permit::LeaseWriterCache;
 use crate::published::Published;
 use crate::records::alarm::Alarms;
@@ -31,10 +32,9 @@ use crate::records::members::{Members, learner_limit};
 use crate::records::registry;
 use crate::refusal::Refusal;
 use crate::tables::{
-    AUTH, AUTH_REVISION, BACKUPS, CLUSTER, OPEN, ORIGIN, REGISTRY, damaged, is_first_auth_revision,
-    read_position,
+    AUTH, AUTH_REVISION, BACKUPS, CLUSTER, MIXED_VERSION, ORIGIN, REGISTRY, damaged,
+    is_first_auth_revision, read_position,
 };
-use crate::verdict::Verdict;
 
 /// The oldest etcd that can be a member.
 const OLDEST_ETCD: Version = Version::etcd(4);
@@ -62,7 +62,7 @@ pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
         return Ok(());
     }
     let mut batch = Batch::new();
-    batch.put(CLUSTER, OPEN, format!("{}", version.without_patch()).into_bytes());
+    batch.put(CLUSTER, MIXED_VERSION, format!("{}", version.without_patch()).into_bytes());
     backend.write(batch)?;
     backend.sync()
 }
@@ -108,7 +108,7 @@ impl Published {
             registry: &self.registry,
             downgrade: self.downgrade,
             level: self.level,
-            open_version: self.open_version,
+            mixed_version: self.mixed_version,
         };
         check.blockers(version.without_patch())
     }
@@ -128,7 +128,7 @@ impl ApplyContext<'_> {
         command: &Command,
         transition: ClusterTransition,
         proposed_digest: MembersDigest,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         let current_digest = MembersDigest::of(self.members.current.keys());
         if proposed_digest != current_digest || !self.can_apply_transition(transition)? {
             return Ok(Err(Refusal::Unsupported));
@@ -162,7 +162,7 @@ impl ApplyContext<'_> {
         // A peer that lacks this entry must get a snapshot, because it may not be able to apply
         // older entries.
         self.set_floor();
-        Ok(Ok(Verdict::Done))
+        Ok(Ok(Outcome::Done))
     }
 
     fn can_apply_transition(&self, transition: ClusterTransition) -> Result<bool, Fault> {
@@ -178,7 +178,7 @@ impl ApplyContext<'_> {
             registry: &self.registry,
             downgrade: self.downgrade,
             level: self.level,
-            open_version: self.open_version,
+            mixed_version: self.mixed_version,
         };
         Ok(check.blockers(version)?.is_empty())
     }
@@ -209,7 +209,7 @@ struct ReopenCheck<'a> {
     registry: &'a Registry,
     downgrade: Option<Version>,
     level: Level,
-    open_version: Option<Version>,
+    mixed_version: Option<Version>,
 }
 
 impl ReopenCheck<'_> {
@@ -219,7 +219,7 @@ impl ReopenCheck<'_> {
         if !(OLDEST_ETCD..=NEWEST_ETCD).contains(&version) {
             blockers.push(format!("{etcd} cannot be a member: choose a version from 3.4 to 3.7"));
         }
-        if let Some(Version { major, minor, .. }) = self.open_version {
+        if let Some(Version { major, minor, .. }) = self.mixed_version {
             blockers.push(format!(
                 "the cluster is open for etcd {major}.{minor}: run `etcdctl migrate finish` first"
             ));

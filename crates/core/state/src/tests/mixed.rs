@@ -20,9 +20,9 @@ use units::EntryKind;
 use super::alarms::alarm_command;
 use super::users::{auth_setup_commands, with_user};
 use super::world::{CONFIG, World};
-use crate::open::seed;
+use crate::mixed::seed;
 use crate::{
-    AppliedBatch, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version,
+    AppliedBatch, Command, CommonVersion, Halt, Level, Machine, Outcome, Refusal, Version,
 };
 
 /// Returns a new member of an etcd `3.minor` cluster, before its first entry.
@@ -36,7 +36,7 @@ fn seeded(minor: u16) -> World {
 /// Returns a member of an etcd `3.minor` cluster that has applied the cluster version.
 fn mixed(minor: u16) -> World {
     let mut world = seeded(minor);
-    assert_eq!(world.run_from_etcd(set_etcd_version(minor)), Ok(Verdict::Done));
+    assert_eq!(world.run_from_etcd(set_etcd_version(minor)), Ok(Outcome::Done));
     world
 }
 
@@ -45,7 +45,7 @@ fn mixed(minor: u16) -> World {
 fn mixed_with_auth(minor: u16) -> World {
     let mut world = mixed(minor);
     for command in auth_setup_commands() {
-        assert_eq!(world.run_from_etcd(command), Ok(Verdict::Done));
+        assert_eq!(world.run_from_etcd(command), Ok(Outcome::Done));
     }
     world
 }
@@ -84,7 +84,7 @@ impl World {
         self.apply_bytes(command.encode_to_vec())
     }
 
-    fn run_from_etcd(&mut self, command: Command) -> Result<Verdict, Refusal> {
+    fn run_from_etcd(&mut self, command: Command) -> Result<Outcome, Refusal> {
         self.apply_from_etcd(command).unwrap().completions.remove(0).result
     }
 

@@ -1,9 +1,9 @@
 //! Converts between the state and the database files that etcd members send and receive in a [mixed
-//! cluster](crate::open) of etcd and etcdd.
+//! cluster](crate::mixed) of etcd and etcdd.
 //!
 //! Unlike a saved snapshot, such a file brings a member of a running cluster up to date. So it
 //! includes the cluster version and the downgrade setting. It never includes the v2 store, which
-//! etcd keeps separately [as JSON](crate::open::write_store).
+//! etcd keeps separately [as JSON](crate::mixed::write_store).
 
 use alloc::format;
 use alloc::string::String;
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::export::StateExport;
 use crate::level::Version;
-use crate::open::V2Content;
+use crate::mixed::V2Content;
 use crate::published::Published;
 use crate::records::alarm::Alarms;
 use crate::records::members::Members;
@@ -37,9 +37,9 @@ pub struct MixedClusterState {
     pub applied: Position,
     /// The cluster version.
     pub version: Option<Version>,
-    /// The [etcd version to report to peers](Published::open_version). If the cluster version is
+    /// The [etcd version to report to peers](Published::mixed_version). If the cluster version is
     /// higher, that is used instead.
-    pub open_version: Version,
+    pub mixed_version: Version,
     /// The v2 API's data.
     pub v2: V2Content,
 }
@@ -118,7 +118,7 @@ pub fn stream_from_etcd(
     downgrade::open(loader.tables())?;
     Alarms::open(loader.tables())?;
     let has_auth = users::open(loader.tables())?.is_enabled();
-    if has_auth && state.version.unwrap_or(state.open_version) == Version::etcd(4) {
+    if has_auth && state.version.unwrap_or(state.mixed_version) == Version::etcd(4) {
         return Err(file.incompatible(
             "authentication is enabled in a cluster of etcd 3.4; disable it, or upgrade the \
              cluster to etcd 3.5 first",
@@ -141,8 +141,8 @@ pub fn stream_out_of_service(
     consume: &mut dyn FnMut(&mut dyn Records) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     let mut overlay = Overlay::new(scratch.view());
-    let open_version = write_members(&mut overlay, state);
-    OutOfService { index: state.applied.index, why: reason }.write(&mut overlay, open_version);
+    let mixed_version = write_members(&mut overlay, state);
+    OutOfService { index: state.applied.index, why: reason }.write(&mut overlay, mixed_version);
     scratch.write(overlay.into_batch())?;
     consume(&mut StateExport::of_view(scratch.view()))
 }
@@ -152,13 +152,13 @@ pub fn stream_out_of_service(
 fn write_members(overlay: &mut Overlay, state: &MixedClusterState) -> Version {
     state.members.store(overlay);
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(state.applied));
-    let open_version = state.open_version.without_patch();
-    let open_version = state.version.map_or(open_version, |version| version.max(open_version));
-    overlay.put(tables::CLUSTER, tables::OPEN, format!("{open_version}"));
+    let mixed_version = state.mixed_version.without_patch();
+    let mixed_version = state.version.map_or(mixed_version, |version| version.max(mixed_version));
+    overlay.put(tables::CLUSTER, tables::MIXED_VERSION, format!("{mixed_version}"));
     if let Some(version) = state.version {
         overlay.put(tables::CLUSTER, CLUSTER_VERSION, format!("{version}"));
     }
-    open_version
+    mixed_version
 }
 
 /// Writes the same records as [`write_members`], and the file's downgrade setting.

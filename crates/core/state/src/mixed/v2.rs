@@ -1,4 +1,4 @@
-//! Keeps the v2 store of a mixed cluster (one that etcd can join, so `open_version` is set) in step
+//! Keeps the v2 store of a mixed cluster (one that etcd can join, so `mixed_version` is set) in step
 //! with its etcd members. Clients write to that store through etcd 3.4 and 3.5.
 //!
 //! etcd's v2 store has its own index, which clients can observe: a `POST` uses it as the name of
@@ -68,7 +68,7 @@ impl Published {
     ///
     /// Fails if the storage engine does.
     pub fn v2_content(&self) -> Result<V2Content, Fault> {
-        if self.open_version.is_none() {
+        if self.mixed_version.is_none() {
             return Ok(V2Content::default());
         }
         Ok(V2Content { nodes: self.v2()?.nodes()?, index: read_index(&**self.snapshot.view())? })
@@ -127,7 +127,7 @@ impl ApplyContext<'_> {
     /// Applies a v2 write that etcd proposed. As in etcd, it is not restricted by alarms, the quota
     /// or v3 authentication.
     pub(crate) fn write_v2_as_etcd(&mut self, mut request: Request) -> Result<(), Halt> {
-        if self.open_version.is_none() {
+        if self.mixed_version.is_none() {
             // A leader can propose the removal of expired nodes just before the cluster becomes
             // etcdd-only. Skipping it is safe, because the leader proposes it again.
             if request.stored_bytes().is_none() {
@@ -147,7 +147,7 @@ impl ApplyContext<'_> {
     /// Stores etcd's v2 index after a request, or one chunk of a request. The index advances by
     /// `event_count`, the number of events that the request produced.
     pub(crate) fn track_v2_write(&mut self, request: &Request, event_count: u64) {
-        if let Some(before) = request.imported_after.filter(|_| self.open_version.is_some()) {
+        if let Some(before) = request.imported_after.filter(|_| self.mixed_version.is_some()) {
             write_index(self.batch.tables_mut(), before.saturating_add(event_count));
         }
     }
@@ -164,7 +164,7 @@ impl ApplyContext<'_> {
             let is_member = self.members.current.contains_key(&units::NodeId(set.member_id));
             return self.raise_v2_index(u64::from(is_member));
         }
-        if !matches!(operation, CommandOp::SetVersion(_)) || self.open_version.is_none() {
+        if !matches!(operation, CommandOp::SetVersion(_)) || self.mixed_version.is_none() {
             return Ok(());
         }
         if self.cluster_version >= Some(FIRST_WITHOUT_V2) {
@@ -190,13 +190,13 @@ impl ApplyContext<'_> {
     /// etcd's v2 store has had so far.
     pub(crate) fn bootstrap_as_mixed(&mut self, version: Version) -> Result<(), Fault> {
         debug_assert_eq!(
-            (self.level.0, self.open_version),
+            (self.level.0, self.mixed_version),
             (0, None),
             "a newly bootstrapped cluster must be at level 0, and not yet mixed"
         );
         let record = alloc::format!("{version}").into_bytes();
-        self.batch.tables_mut().put(CLUSTER, crate::tables::OPEN, record);
-        self.open_version = Some(version);
+        self.batch.tables_mut().put(CLUSTER, crate::tables::MIXED_VERSION, record);
+        self.mixed_version = Some(version);
         self.drop_timeline();
         let members = self.members.current.values();
         let changes = members.map(|member| 1 + u64::from(!member.client_urls.is_empty()));
@@ -204,7 +204,7 @@ impl ApplyContext<'_> {
     }
 
     fn raise_v2_index(&mut self, changes: u64) -> Result<(), Fault> {
-        if self.open_version.is_some() {
+        if self.mixed_version.is_some() {
             // No node expires by time 0, so this request only stores the index.
             let mut request = Request::sync(0);
             request.imported_after = Some(read_index(self.batch.tables())?.saturating_add(changes));

@@ -69,7 +69,7 @@ impl Published {
         if let Err(refusal) = check_alarms(&self.alarms, operation) {
             return Ok(Err(refusal));
         }
-        if let Err(refusal) = check_permissions(&self.auth, self.open_version, view, command)? {
+        if let Err(refusal) = check_permissions(&self.auth, self.mixed_version, view, command)? {
             return Ok(Err(refusal));
         }
         Ok(match operation {
@@ -131,7 +131,7 @@ impl ApplyContext<'_> {
     /// Returns the rules that caused the refusal, and that some etcd releases lack.
     fn refusing_rules(&self, command: &Command, refusal: Refusal) -> Result<Vec<ApplyRule>, Fault> {
         let is_permitted = |command: &Command| {
-            check_permissions(&self.auth, self.open_version, self.batch.tables(), command)
+            check_permissions(&self.auth, self.mixed_version, self.batch.tables(), command)
                 .map(|result| result.is_ok())
         };
         let (mut rules, operation) = (Vec::new(), CommandOp::of(command));
@@ -229,13 +229,13 @@ fn operations(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
 
 fn check_permissions(
     auth: &Auth,
-    open_version: Option<Version>,
+    mixed_version: Option<Version>,
     view: &dyn View,
     command: &Command,
 ) -> Result<Result<(), Refusal>, Fault> {
     permit::command(
         auth,
-        PermissionRules::of(Level::FIRST, open_version),
+        PermissionRules::of(Level::FIRST, mixed_version),
         command,
         view,
         &mut LeaseWriterCache::default(),

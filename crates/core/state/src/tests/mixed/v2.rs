@@ -11,13 +11,13 @@ use units::NodeId;
 
 use super::files::{dumped, load_from_etcd};
 use super::{mixed, set_etcd_version, url, v2_request};
-use crate::open::ClusterTransition;
-use crate::open::{Forbidden, V2Request};
+use crate::mixed::ClusterTransition;
+use crate::mixed::{Forbidden, V2Request};
 use crate::tests::v2::set;
 use crate::tests::world::v2_command;
 use crate::tests::world::{World, bytes, member};
 use crate::v2::{self, Node, Path, Request};
-use crate::{Command, Halt, Level, MemberChange, Verdict, Version, read};
+use crate::{Command, Halt, Level, MemberChange, Outcome, Version, read};
 
 const EXPIRY_NS: i64 = 1_800_000_000_000_000_001;
 
@@ -89,7 +89,7 @@ fn an_expiry_is_proposed_as_a_v2_sync_and_counts_each_key_across_chunks() {
     let data = world.published().encode(&sync);
     assert!(!mixed(6).published().admits_proposal(&data));
     let done = world.apply_bytes(data.to_vec()).unwrap().completions.remove(0);
-    assert_eq!((done.request, done.result), (7, Ok(Verdict::Done)));
+    assert_eq!((done.request, done.result), (7, Ok(Outcome::Done)));
     assert_eq!(paths(&world), ["/1/4"]);
     assert_eq!(index(&world), 10);
 }
@@ -108,7 +108,7 @@ fn a_member_loaded_from_a_snapshot_still_matches_the_others_after_finish() {
         assert_eq!(apply(world, &request("POST", "/1/d", "job")), 6);
         assert_eq!(
             world.run(ClusterTransition::Finish.command(&world.published().members)),
-            Ok(Verdict::Done)
+            Ok(Outcome::Done)
         );
         assert_eq!(paths(world).len(), 7);
         let halt = world.apply_bytes(v2_request("PUT", "/1/k", "v")).unwrap_err();
@@ -137,7 +137,7 @@ fn reopening_for_etcd_3_5_keeps_v2_keys_if_json_can_hold_them() {
     world.run(v2_command(&set("/k", "v"))).unwrap();
     assert_eq!(
         world.run(ClusterTransition::Reopen(version).command(&world.published().members)),
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     );
     assert_eq!(apply(&mut world, &request("PUT", "/1/other", "v")), 6);
     assert_eq!(paths(&world), ["/1/k", "/1/other"]);

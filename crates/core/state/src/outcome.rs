@@ -1,4 +1,4 @@
-//! The results of applied commands. A [`Verdict`] is the response to a command that was executed,
+//! The results of applied commands. A [`Outcome`] is the response to a command that was executed,
 //! and a [`Refusal`] is the reason why one was rejected.
 
 use alloc::boxed::Box;
@@ -24,14 +24,14 @@ pub struct Completion {
     /// ID.
     pub request: u64,
     /// The result.
-    pub result: Result<Verdict, Refusal>,
+    pub result: Result<Outcome, Refusal>,
 }
 
 /// The state machine's response to a command. A response header contains only the revision; the API
 /// layer fills in the other fields.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub enum Verdict {
+pub enum Outcome {
     /// The response to an alarm request: the alarms that it lists or changes.
     Alarm(AlarmResponse),
     /// The response to a login, with the token.

@@ -10,14 +10,14 @@ use proto::etcdserverpb::AlarmType;
 use units::LeaseId;
 
 use super::{mixed, url, v2_request};
-use crate::open::{ClusterTransition, seed, transition};
+use crate::mixed::{ClusterTransition, seed, transition};
 use crate::tests::leases::checkpoint;
 use crate::tests::users::with_auth;
 use crate::tests::v2::{remove, set};
 use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, VERSION, World, member};
 use crate::{
-    Config, Halt, Level, Machine, Member, MemberChange, Members, Refusal, Verdict, Version,
+    Config, Halt, Level, Machine, Member, MemberChange, Members, Outcome, Refusal, Version,
     downgrade_to, encode,
 };
 
@@ -64,7 +64,7 @@ fn reopening_stops_the_checkpoints_of_inherited_leases() {
     assert_eq!(world.machine.handle_timeout(first).len(), 1);
     let second = world.machine.deadline().unwrap();
     let command = ClusterTransition::Reopen(Version::etcd(5)).command(&world.published().members);
-    assert_eq!(world.run(command), Ok(Verdict::Done));
+    assert_eq!(world.run(command), Ok(Outcome::Done));
     assert!(world.machine.handle_timeout(second).is_empty());
 }
 
@@ -87,12 +87,12 @@ fn reopening_removes_all_checkpoints_despite_crashes() {
         world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
         assert_eq!(
             world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)),
-            Ok(Verdict::Done)
+            Ok(Outcome::Done)
         );
         assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62]);
         // The second restart reads from the engine the state that the first one recovered.
         let mut world = world.restart(survivors).restart(usize::MAX);
-        assert_eq!(world.published().open_version(), Some(VERSION));
+        assert_eq!(world.published().mixed_version(), Some(VERSION));
         assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62], "{survivors}");
     }
 }
@@ -106,11 +106,11 @@ fn a_checkpoint_proposed_before_reopening_is_ignored_but_one_from_etcd_applies()
     let late = world.machine.handle_timeout(due).remove(0);
     assert_eq!(
         world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)),
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     );
-    assert_eq!(world.run(late), Ok(Verdict::Done));
+    assert_eq!(world.run(late), Ok(Outcome::Done));
     assert_eq!(ttl_after_election_s(&mut world, 1), 62);
-    assert_eq!(world.run(checkpoint(1, 30)), Ok(Verdict::Done));
+    assert_eq!(world.run(checkpoint(1, 30)), Ok(Outcome::Done));
     assert_eq!(ttl_after_election_s(&mut world, 1), 30);
 }
 
@@ -125,22 +125,22 @@ fn reopen_and_finish_survive_crashes() {
         );
         assert_eq!(
             world.run(ClusterTransition::Reopen(version).command(&members)),
-            Ok(Verdict::Done)
+            Ok(Outcome::Done)
         );
         let mut world = world.restart(survivors);
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::FIRST, Some(version)));
-        assert_eq!((state.open_version(), state.floor()), (Some(version), Some(state.applied)));
+        assert_eq!((state.mixed_version(), state.floor()), (Some(version), Some(state.applied)));
 
         assert_eq!(
             world.run(ClusterTransition::Reopen(VERSION).command(&members)),
             Err(Refusal::Unsupported)
         );
-        assert_eq!(world.run(ClusterTransition::Finish.command(&members)), Ok(Verdict::Done));
+        assert_eq!(world.run(ClusterTransition::Finish.command(&members)), Ok(Outcome::Done));
         let mut world = world.restart(survivors);
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::MIGRATION, Some(VERSION)));
-        assert_eq!((state.open_version(), state.floor()), (None, Some(state.applied)));
+        assert_eq!((state.mixed_version(), state.floor()), (None, Some(state.applied)));
         // A member published its attributes as a v2 request before it saw that the cluster is
         // etcdd-only. That entry must still apply.
         world.apply_bytes(v2_request("PUT", "/0/members/1/attributes", "{}")).unwrap();
@@ -153,12 +153,12 @@ fn finish_and_reopen_are_refused_after_a_membership_change() {
     let command = ClusterTransition::Finish.command(&open.published().members);
     open.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     assert_eq!(open.run(command), Err(Refusal::Unsupported));
-    assert!(open.published().open_version().is_some());
+    assert!(open.published().mixed_version().is_some());
     let mut world = etcdd_only();
     let command = ClusterTransition::Reopen(VERSION).command(&world.published().members);
     world.change(&MemberChange::Add(member(2, &url(2)))).unwrap();
     assert_eq!(world.run(command), Err(Refusal::Unsupported));
-    assert_eq!(world.published().open_version(), None);
+    assert_eq!(world.published().mixed_version(), None);
 }
 
 #[test]
@@ -171,8 +171,8 @@ fn a_level_proposed_before_reopening_leaves_the_cluster_mixed() {
     // A member that was loaded from etcd's database file has no log floor, and must make the same
     // decision.
     assert_eq!(mixed(7).run(late.clone()), Err(Refusal::Unsupported));
-    assert_eq!(etcdd_only().run(late), Ok(Verdict::Done));
-    assert_eq!(world.published().open_version(), Some(VERSION));
+    assert_eq!(etcdd_only().run(late), Ok(Outcome::Done));
+    assert_eq!(world.published().mixed_version(), Some(VERSION));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn reopening_for_3_7_needs_an_empty_v2_store_and_removes_its_history() {
     world.run(v2_command(&remove("/k"))).unwrap();
     assert_eq!(
         world.run(ClusterTransition::Reopen(VERSION).command(&world.published().members)),
-        Ok(Verdict::Done)
+        Ok(Outcome::Done)
     );
     assert_eq!(world.published().v2_summary(), unused);
     assert_eq!(world.restart(usize::MAX).published().v2_summary(), unused);
@@ -229,5 +229,5 @@ fn an_engine_that_has_applied_an_entry_is_not_seeded() {
     let machine = Machine::open(backend.clone(), CONFIG).unwrap();
     World { machine, ..World::new() }.put("a", "1");
     seed(&*backend, VERSION).unwrap();
-    assert_eq!(Machine::open(backend, CONFIG).unwrap().published().open_version(), None);
+    assert_eq!(Machine::open(backend, CONFIG).unwrap().published().mixed_version(), None);
 }

@@ -13,7 +13,7 @@ use super::{mixed, mixed_with_auth, set_etcd_version, url};
 use crate::database::{
     KEY, META, MixedClusterState, STORAGE_VERSION, V2, dump_for_etcd, stream_from_etcd,
 };
-use crate::open::{V2Content, V2StoreSnapshot, read_store, write_store};
+use crate::mixed::{V2Content, V2StoreSnapshot, read_store, write_store};
 use crate::tests::database::{Buckets, assert_equal, collect_buckets, file, random_world};
 use crate::tests::imported::with_a_missing_lease;
 use crate::tests::v2::set;
@@ -39,7 +39,7 @@ pub(super) fn load_from_etcd(
         members: Members::clone(members),
         applied: source.published().applied,
         version: Some(Version::etcd(minor)),
-        open_version: Version::etcd(4),
+        mixed_version: Version::etcd(4),
     };
     let (into, mut order) = (engine(), Vec::new());
     stream_from_etcd(&file(buckets), &engine(), &state, &mut |records| {
@@ -67,7 +67,7 @@ fn a_mixed_cluster_state_round_trips_through_etcds_format() {
         assert_eq!(read::hash_all(one), read::hash_all(other));
         assert_eq!((one.applied, one.downgrade), (other.applied, other.downgrade));
         assert_eq!(one.is_compacting(), other.is_compacting());
-        assert_eq!((other.level, other.open_version()), (Level::FIRST, Some(Version::etcd(6))));
+        assert_eq!((other.level, other.mixed_version()), (Level::FIRST, Some(Version::etcd(6))));
     }
 }
 

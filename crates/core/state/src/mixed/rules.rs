@@ -1,8 +1,8 @@
 //! Applies a command with exactly the effect that it has in etcd. This is used at the first command
 //! [`Level`], which enables none of etcdd's own features, so that the cluster can be a *mixed*
-//! cluster of etcd and etcdd members. In a mixed cluster, `open_version` is set.
+//! cluster of etcd and etcdd members. In a mixed cluster, `mixed_version` is set.
 //!
-//! A command's result is a [`Verdict`] (its response), or a [`Refusal`] that every member returns
+//! A command's result is a [`Outcome`] (its response), or a [`Refusal`] that every member returns
 //! alike. A [`Halt`] stops the member.
 
 use backend::Fault;
@@ -19,9 +19,9 @@ use crate::codec::users::UserChange;
 use crate::divergence::DivergenceRisk;
 use crate::halt::{Halt, check_level};
 use crate::level::{Level, Version};
+use crate::outcome::Outcome;
 use crate::queries::response::ResponseCollector;
 use crate::refusal::Refusal;
-use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
     /// Applies a command at [`Level::FIRST`]. `data` is the payload of its log entry.
@@ -29,7 +29,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         data: &[u8],
-    ) -> Result<Result<Verdict, Refusal>, Halt> {
+    ) -> Result<Result<Outcome, Refusal>, Halt> {
         assert_eq!(self.level, Level::FIRST, "etcd's rules apply only at the first level");
         let mut with_hashed_password = None;
         let operation = CommandOp::of(command);
@@ -40,7 +40,7 @@ impl ApplyContext<'_> {
             // cluster, it was proposed just before the cluster became mixed, and etcd applies it.
             // Apply it too if possible. Otherwise skip it, because it must not halt all members.
             let is_skipped =
-                has_level_marker(data) && (self.open_version.is_none() || reason.is_some());
+                has_level_marker(data) && (self.mixed_version.is_none() || reason.is_some());
             if is_skipped || matches!(operation, CommandOp::V2(_)) {
                 return Ok(Err(Refusal::Unsupported));
             }
@@ -82,7 +82,7 @@ impl ApplyContext<'_> {
         &mut self,
         command: &Command,
         refusal: Refusal,
-    ) -> Result<Result<Verdict, Refusal>, Fault> {
+    ) -> Result<Result<Outcome, Refusal>, Fault> {
         let ignores_ranges =
             |version: Version| (Version::etcd(4)..Version::etcd(7)).contains(&version);
         let may_come_from_range =
@@ -100,7 +100,7 @@ impl ApplyContext<'_> {
                         let rule = ApplyRule::RangesInTransactions;
                         self.divergence_risks
                             .push(DivergenceRisk { index: self.position.index, rule });
-                        return Ok(Ok(Verdict::Done));
+                        return Ok(Ok(Outcome::Done));
                     }
                     Err(refusal) => refusal,
                 }

@@ -17,7 +17,7 @@
 //! rules affect.
 //!
 //! **Proposing** depends on a record in the engine, the [open
-//! version](crate::Published::open_version): the etcd version that the cluster is open for. While
+//! version](crate::Published::mixed_version): the etcd version that the cluster is open for. While
 //! that record exists, a member proposes only what that etcd version understands (`proposals.rs`),
 //! and checks some commands before proposing them (`patch_releases.rs`). The record is written by
 //! [`seed`], [`stream_from_etcd`](crate::database::stream_from_etcd) and [`ClusterTransition::Reopen`]. It is removed

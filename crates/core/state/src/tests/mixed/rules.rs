@@ -12,7 +12,7 @@ use proto::etcdserverpb::{AuthStatusRequest, RangeRequest};
 use units::{EntryKind, Index, NodeId, Time};
 
 use super::{mixed, mixed_with_auth, seeded, set_etcd_version, txn, url, v2_request};
-use crate::open::{Forbidden, read_store};
+use crate::mixed::{Forbidden, read_store};
 use crate::tables::AUTH_USERS;
 use crate::tests::alarms::alarm_command;
 use crate::tests::users::{put_command, user_add, with_user};
@@ -20,7 +20,7 @@ use crate::tests::v2::set;
 use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, World, member, op, put, range, txn_of};
 use crate::{
-    Command, Config, Halt, Level, Member, MemberChange, Refusal, TokenChange, Verdict, Version,
+    Command, Config, Halt, Level, Member, MemberChange, Outcome, Refusal, TokenChange, Version,
     decode, downgrade_to, encode, read, v2,
 };
 
@@ -36,10 +36,10 @@ fn learner(id: u64) -> MemberChange {
 fn commands_that_need_a_level_are_skipped_at_level_0_unless_the_cluster_is_mixed() {
     let mut etcdd_only = World::new();
     assert_eq!(etcdd_only.run(user_add("ann")), Err(Refusal::Unsupported));
-    assert_eq!(etcdd_only.run_from_etcd(user_add("ann")), Ok(Verdict::Done));
+    assert_eq!(etcdd_only.run_from_etcd(user_add("ann")), Ok(Outcome::Done));
     let mut open = mixed(6);
-    assert_eq!(open.run(user_add("ann")), Ok(Verdict::Done));
-    assert_eq!(open.run_from_etcd(downgrade_to(Some(Version::etcd(5)))), Ok(Verdict::Done));
+    assert_eq!(open.run(user_add("ann")), Ok(Outcome::Done));
+    assert_eq!(open.run_from_etcd(downgrade_to(Some(Version::etcd(5)))), Ok(Outcome::Done));
     assert_eq!(open.published().downgrade, Some(Version::etcd(5)));
     let write = v2_command(&set("/k", "v"));
     assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
@@ -65,7 +65,7 @@ fn v2_requests_set_member_attributes_and_the_cluster_version() {
         world.apply_bytes(v2_request(method, path, "")).unwrap();
     }
     let auth_status = Some(AuthStatusRequest {});
-    assert_eq!(world.run(Command { auth_status, ..Command::default() }), Ok(Verdict::Done));
+    assert_eq!(world.run(Command { auth_status, ..Command::default() }), Ok(Outcome::Done));
     assert_eq!(read::hash_all(world.published()), before);
     assert_eq!(world.published().applied.index, Index(7));
 }
@@ -117,7 +117,7 @@ fn a_plaintext_password_gets_the_same_hash_on_each_member() {
     for (command, password, revision) in [(add, "secret", 2), (change, "", 3)] {
         assert!(one.published().admits_proposal(&command.encode_to_vec().into()));
         for world in [&mut one, &mut other] {
-            assert_eq!(world.run_from_etcd(command.clone()), Ok(Verdict::Done));
+            assert_eq!(world.run_from_etcd(command.clone()), Ok(Outcome::Done));
         }
         assert_eq!(read::hash_all(one.published()), read::hash_all(other.published()));
         assert_eq!(one.published().auth.revision(), revision);
@@ -135,7 +135,7 @@ fn a_failed_top_level_range_aborts_a_transaction_only_from_etcd_3_7() {
         let nested = txn(txn_of([op(put("a", "1")), op(txn_of([future()]))]));
         assert_eq!(world.run(nested), Err(Refusal::Future));
         let result = world.run(txn(txn_of([op(put("a", "1")), future()])));
-        let expected = if minor < 7 { (Ok(Verdict::Done), 2) } else { (Err(Refusal::Future), 1) };
+        let expected = if minor < 7 { (Ok(Outcome::Done), 2) } else { (Err(Refusal::Future), 1) };
         assert_eq!((result, world.revision()), expected);
         let valid = world.txn(txn_of([op(put("b", "1")), op(range("b", ""))])).unwrap();
         assert_eq!(valid.responses.len(), 2);
@@ -145,7 +145,7 @@ fn a_failed_top_level_range_aborts_a_transaction_only_from_etcd_3_7() {
         let mut world = mixed_with_auth(minor);
         let reading = |key| txn(txn_of([op(put(key, "1")), op(range("a", ""))]));
         assert_eq!(world.run(world.as_user("ann", reading("z"))), Err(denied));
-        let expected = if minor < 7 { Ok(Verdict::Done) } else { Err(denied) };
+        let expected = if minor < 7 { Ok(Outcome::Done) } else { Err(denied) };
         assert_eq!(world.run(world.as_user("ann", reading("a"))), expected);
         assert_eq!(world.get("a").is_some(), minor < 7);
     }
@@ -177,7 +177,7 @@ fn a_login_returns_a_token_with_the_previous_index_and_accepts_both_indexes() {
     let granted = |token: &str| TokenChange::Granted { user: "ann".into(), token: token.into() };
     assert_eq!(applied.token_changes, [granted("abc.9"), granted("abc.8")]);
     let result = applied.completions.remove(0).result;
-    assert!(matches!(result, Ok(Verdict::Authenticate(response)) if response.token == "abc.8"));
+    assert!(matches!(result, Ok(Outcome::Authenticate(response)) if response.token == "abc.8"));
 }
 
 #[test]
@@ -188,15 +188,15 @@ fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_s
             world.run_from_etcd(set_etcd_version(minor)).unwrap();
             world.run_from_etcd(user_add(&minor.to_string())).unwrap();
         }
-        assert_eq!(joiner.published().open_version(), Some(Version::etcd(reported)));
+        assert_eq!(joiner.published().mixed_version(), Some(Version::etcd(reported)));
         assert_eq!(joiner.published().agreed(&[None]), None);
         assert_eq!(read::hash_all(joiner.published()), read::hash_all(unseeded.published()));
     }
-    assert_eq!(unseeded.published().open_version(), None);
+    assert_eq!(unseeded.published().mixed_version(), None);
     let mut joiner = joiner.restart(0);
-    assert_eq!(joiner.published().open_version(), Some(Version::etcd(6)));
+    assert_eq!(joiner.published().mixed_version(), Some(Version::etcd(6)));
     joiner.raise_level(Level(1));
-    assert_eq!(joiner.restart(usize::MAX).published().open_version(), None);
+    assert_eq!(joiner.restart(usize::MAX).published().mixed_version(), None);
 }
 
 #[test]
