@@ -82,7 +82,8 @@ pub fn chain(random: &mut Rng) -> Vec<u8> {
     }
     // Sometimes add a certificate that forms a second path to the CA or a cycle, or that is unused.
     if random.u8(..4) == 0 {
-        let (subject, issuer) = (pick(random, &subjects), random.usize(..length));
+        let subject = pick(random, &subjects);
+        let issuer = random.usize(..length);
         let subject = if random.bool() { subject.with_unusable_key(random) } else { subject };
         certificates.push(certify(random, &subject, issuer, 0));
     }

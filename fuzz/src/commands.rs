@@ -132,8 +132,8 @@ pub(crate) fn check_rollback_plan(input: &[u8]) -> bool {
 pub(crate) fn txn(random: &mut Rng) -> Vec<u8> {
     let compare = |random: &mut Rng| {
         let target = pick_word(random, "ver create m value lease");
-        let (key, relation) =
-            (pick_word(random, r#""a" "\x00\u00e9" `a`"#), pick_word(random, "= != < >"));
+        let key = pick_word(random, r#""a" "\x00\u00e9" `a`"#);
+        let relation = pick_word(random, "= != < >");
         format!("{target}({key}) {relation} \"{}\"\n", random.u8(..))
     };
     let operations = [

@@ -94,7 +94,8 @@ fn http2_frames(random: &mut Rng) -> Vec<u8> {
 /// Checks that the results do not depend on the size of the reads, and that rewritten bytes need no
 /// second rewrite.
 pub(crate) fn check_http_stream(input: &[u8]) -> bool {
-    let (small, large) = (1 + input.len() % 23, 1 + input.len());
+    let small = 1 + input.len() % 23;
+    let large = 1 + input.len();
     let counts = count_frames(input, small);
     assert_eq!(counts, count_frames(input, large));
     assert!(counts.is_none_or(|[data_bytes, ..]| data_bytes <= input.len()));

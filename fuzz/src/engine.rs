@@ -58,7 +58,8 @@ pub(crate) fn check_snapshot(input: &[u8]) -> bool {
     // Without the framing below, the input reaches the lengths and checksums.
     read(&[MAGIC, input].concat());
     let sections = split(input);
-    let (mut content, mut checksum) = (MAGIC.to_vec(), 0);
+    let mut content = MAGIC.to_vec();
+    let mut checksum = 0;
     let [blocks @ .., count] = &sections[..] else { return false };
     if count.len() != size_of::<u64>() || blocks.iter().any(|block| block.is_empty()) {
         return false;
@@ -158,7 +159,8 @@ pub(crate) fn check_image(input: &[u8]) -> bool {
         }
         [DATA] => [&[DATA], &file[..]].concat().into(),
         [CHANGES, changes @ ..] => {
-            let (length, checksum) = (changes.len() as u32, xxh3_64(changes));
+            let length = changes.len() as u32;
+            let checksum = xxh3_64(changes);
             [&[CHANGES], &length.to_le_bytes()[..], &checksum.to_le_bytes(), changes]
                 .concat()
                 .into()
@@ -170,8 +172,11 @@ pub(crate) fn check_image(input: &[u8]) -> bool {
 }
 
 fn file_header(file: &[u8], base_seqno: u64) -> Bytes {
-    let (id, checksum, length) = (0_u64, xxh3_128(file), file.len() as u64);
-    let (base_seqno, length) = (base_seqno.to_le_bytes(), length.to_le_bytes());
+    let id = 0_u64;
+    let checksum = xxh3_128(file);
+    let length = file.len() as u64;
+    let base_seqno = base_seqno.to_le_bytes();
+    let length = length.to_le_bytes();
     [&[FILE], &id.to_le_bytes()[..], &checksum.to_le_bytes(), &base_seqno, &length].concat().into()
 }
 

@@ -108,7 +108,8 @@ pub(crate) fn check_entries(input: &[u8]) -> bool {
     let first = [&[0], &*state::encode(&common.command())].concat();
     let all = [&*first].into_iter().chain(sections[1..].iter().copied());
     for (index, (kind, data)) in (1..).zip(all.filter_map(<[u8]>::split_first)) {
-        let (kind, data) = (KINDS[usize::from(*kind) % KINDS.len()], Bytes::copy_from_slice(data));
+        let kind = KINDS[usize::from(*kind) % KINDS.len()];
+        let data = Bytes::copy_from_slice(data);
         if kind != EntryKind::Normal && node::decode_change(kind, &data).is_err() {
             return false;
         }

@@ -39,7 +39,8 @@ const PAGES_MAX: usize = 32;
 pub(crate) fn log(random: &mut Rng) -> Vec<u8> {
     let record = |kind, fields: &[u64]| [vec![kind], numbers(fields)].concat();
     let head = [vec![CHECKSUM], record(METADATA, &[1, 2])];
-    let (mut term, mut index) = (1, number(random));
+    let mut term = 1;
+    let mut index = number(random);
     let mut records = head.to_vec();
     records.extend([record(MARKER, &[index, term]), record(STATE, &[term, 1, index])]);
     for _ in 0..random.u8(..12) {
@@ -49,7 +50,8 @@ pub(crate) fn log(random: &mut Rng) -> Vec<u8> {
                 .push([record(MARKER, &[index, term]), delimited(3, numbers(&[1, 2]))].concat()),
             2 => records.push(record(STATE, &[term, 1, index])),
             _ => {
-                (term, index) = (term + random.u64(..2), index.wrapping_add(1));
+                term += random.u64(..2);
+                index = index.wrapping_add(1);
                 records.push([record(ENTRY, &[0, term, index]), delimited(4, "data")].concat());
             }
         }
@@ -60,7 +62,8 @@ pub(crate) fn log(random: &mut Rng) -> Vec<u8> {
 
 /// Checks that a WAL that opens can be read, and has the same contents when it is reopened.
 pub(crate) fn check_log(input: &[u8]) -> bool {
-    let (disk, directory) = (SimulatedDisk::new(0), Path::new("/wal"));
+    let disk = SimulatedDisk::new(0);
+    let directory = Path::new("/wal");
     disk.create_dir(directory).expect("the disk has no faults");
     for (sequence, bytes) in segments(input).iter().enumerate() {
         // The indexes in the file names are chosen so that no segment counts as trimmed.
@@ -82,7 +85,8 @@ pub(crate) fn check_log(input: &[u8]) -> bool {
 
 /// Encodes the records of an input as WAL segments, with correct lengths and checksums.
 fn segments(input: &[u8]) -> Vec<Vec<u8>> {
-    let (mut segments, mut checksum) = (Vec::<Vec<u8>>::new(), 0);
+    let mut segments = Vec::<Vec<u8>>::new();
+    let mut checksum = 0;
     for (kind, data) in split(input).into_iter().filter_map(<[u8]>::split_first) {
         segments.extend((*kind == CHECKSUM || segments.is_empty()).then(Vec::new));
         let segment = segments.last_mut().expect("there is a segment");
@@ -130,7 +134,8 @@ pub(crate) fn database(random: &mut Rng) -> Vec<u8> {
 /// writer cannot.
 fn add_freelist(file: &mut Vec<u8>) {
     const KIND_AND_COUNT: u64 = 0x1_0010;
-    let (length, page) = (file.len(), (file.len() / PAGE_BYTES) as u64);
+    let length = file.len();
+    let page = (file.len() / PAGE_BYTES) as u64;
     file.extend([page, KIND_AND_COUNT, page + 1].map(u64::to_le_bytes).concat());
     file.resize(length + 2 * PAGE_BYTES, 0);
     for meta in file.chunks_mut(PAGE_BYTES).take(2) {
@@ -142,7 +147,8 @@ fn add_freelist(file: &mut Vec<u8>) {
 pub(crate) fn check_database(input: &[u8]) -> bool {
     let mut file = NamedTempFile::new().expect("a temporary file can be created");
     for (number, section) in split(input).into_iter().take(PAGES_MAX).enumerate() {
-        let (mut page, length) = ([0; PAGE_BYTES], section.len().min(PAGE_BYTES));
+        let mut page = [0; PAGE_BYTES];
+        let length = section.len().min(PAGE_BYTES);
         page[..length].copy_from_slice(&section[..length]);
         if number < 2 {
             // The checksum of a meta page is FNV-1a.
@@ -154,7 +160,8 @@ pub(crate) fn check_database(input: &[u8]) -> bool {
         file.write_all(&page).expect("a temporary file can be written");
     }
     let Ok(reader) = bolt::BoltReader::open(file.path()) else { return false };
-    let (is_valid, read) = (reader.check().is_ok(), compare_reads(&reader));
+    let is_valid = reader.check().is_ok();
+    let read = compare_reads(&reader);
     assert!(!is_valid || read.is_ok(), "{read:?}");
     is_valid
 }

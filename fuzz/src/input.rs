@@ -28,11 +28,13 @@ pub fn mutate(random: &mut Rng, bytes: &mut Vec<u8>) {
 
 /// Splits an input into its sections. There is always at least one.
 pub(crate) fn split(mut input: &[u8]) -> Vec<&[u8]> {
-    let (mut sections, mut length) = (Vec::new(), 0);
+    let mut sections = Vec::new();
+    let mut length = 0;
     while length < input.len() {
         if input[length] == SEPARATOR[0] && input[length..].starts_with(&SEPARATOR) {
             sections.push(&input[..length]);
-            (input, length) = (&input[length + SEPARATOR.len()..], 0);
+            input = &input[length + SEPARATOR.len()..];
+            length = 0;
         } else {
             length += 1;
         }

@@ -126,7 +126,8 @@ fn raft_message(random: &mut Rng) -> Vec<u8> {
             Type::MsgVoteResp,
         ],
     );
-    let (term, index) = (3, number(random));
+    let term = 3;
+    let index = number(random);
     let entry = [numbers(&[0, term, index.wrapping_add(1)]), delimited(4, "8 bytes.")].concat();
     let marker = [delimited(1, numbers(&[1, 2])), varint(2, index), varint(3, term)].concat();
     let head = numbers(&[kind as u64, TO.0, FROM.0, term, number(random), index]);

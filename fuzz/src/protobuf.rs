@@ -35,7 +35,8 @@ pub(crate) fn numbers(values: &[u64]) -> Vec<u8> {
 }
 
 fn nested(random: &mut Rng, kind: &MessageDescriptor, depth: usize) -> Vec<u8> {
-    let (mut message, choice) = (Vec::new(), random.usize(..));
+    let mut message = Vec::new();
+    let choice = random.usize(..);
     for field in kind.fields() {
         let count = match field.containing_oneof() {
             Some(group) => usize::from(

@@ -96,7 +96,8 @@ pub(crate) fn token(random: &mut Rng) -> Vec<u8> {
 /// Checks that a token is valid only with the right signature, and that its claims round-trip
 /// through signing.
 pub(crate) fn check_token(input: &[u8]) -> bool {
-    let (now, text) = (UNIX_EPOCH + Duration::from_secs(1), String::from_utf8_lossy(input));
+    let now = UNIX_EPOCH + Duration::from_secs(1);
+    let text = String::from_utf8_lossy(input);
     assert_eq!(JWT.verify(&text, now), None);
     let [header, claims] = split(input)[..] else {
         // Skip the key options, which would open the files that the input names.

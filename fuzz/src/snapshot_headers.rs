@@ -49,7 +49,8 @@ fn check_checkpoint(input: &[u8]) -> bool {
     // The reader rejects a chunk whose position differs from the one that the journal lists.
     let mut fields = input.get(CHECKPOINT_PREFIX.len()..).unwrap_or_default();
     let [term, index] = [(); 2].map(|()| fields.try_get_u64_le().unwrap_or(0));
-    let (id, position) = (CheckpointId(1), Position { term: Term(term), index: Index(index) });
+    let id = CheckpointId(1);
+    let position = Position { term: Term(term), index: Index(index) };
     let mut journal = Memory::default();
     journal.put_piece(id, 0, &chunk).expect("the chunk is within the size limit");
     let listed = Checkpoint { id, position, pieces: 1, bytes: chunk.len() as u64 };

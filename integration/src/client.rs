@@ -209,8 +209,10 @@ impl Client {
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
         let address = self.endpoints[self.current].clone();
-        let (connected, user) = (self.connection.clone(), self.user);
-        let (timeout, dialer) = (self.timeout, &self.dialer);
+        let connected = self.connection.clone();
+        let user = self.user;
+        let timeout = self.timeout;
+        let dialer = &self.dialer;
         let result = self.runtime.block_on(async {
             let exchange = async {
                 let connection = match connected {
@@ -245,7 +247,8 @@ impl Client {
     /// Fails if the server rejects the request, or sends no valid response. The next request then
     /// goes to the next member.
     pub fn put(&mut self, key: &str, value: &str) -> Result<i64, RequestError> {
-        let (key, value) = (key.to_owned().into(), value.to_owned().into());
+        let key = key.to_owned().into();
+        let value = value.to_owned().into();
         let request = PutRequest { key, value, ..PutRequest::default() };
         let response = self.call(|channel| async { KvClient::new(channel).put(request).await })?;
         Ok(response.header.map_or(0, |header| header.revision))

@@ -140,7 +140,8 @@ impl Cluster {
             member.add_flag("--initial-cluster-state=new".to_owned());
             member.add_flag("--initial-cluster-token=integration".to_owned());
         }
-        let (server, client_flags) = (server.clone(), Vec::new());
+        let server = server.clone();
+        let client_flags = Vec::new();
         Self { members, user: None, server, flags, client_flags, dir: Some(dir) }
     }
 

@@ -35,7 +35,8 @@ impl Machine {
         let next = || free_address().rsplit(':').next()?.parse::<u16>().ok();
         let mut pairs = std::iter::from_fn(|| next().zip(next()));
         let (port, _) = pairs.find(|(one, other)| one + 1 == *other).expect("ports are left");
-        let (host, binary) = (loopback_ip(), Server::under_test().path.clone());
+        let host = loopback_ip();
+        let binary = Server::under_test().path.clone();
         Self {
             name,
             host,

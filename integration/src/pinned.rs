@@ -93,7 +93,8 @@ impl PinnedLoad {
         let mut threads = Vec::new();
         for (member, endpoint) in endpoints.iter().enumerate() {
             for role in ROLES {
-                let (shared, endpoint) = (Arc::clone(&shared), endpoint.clone());
+                let shared = Arc::clone(&shared);
+                let endpoint = endpoint.clone();
                 threads.push(thread::spawn(move || shared.run(member, role, endpoint)));
             }
         }

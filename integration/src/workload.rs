@@ -138,7 +138,8 @@ impl Workload {
     /// Adds a client that sends this many puts a second. It does not wait for responses, so slow
     /// responses do not lower its rate.
     pub fn add_steady_puts(&mut self, per_second: u32) {
-        let (shared, period) = (Arc::clone(&self.shared), Duration::from_secs(1) / per_second);
+        let shared = Arc::clone(&self.shared);
+        let period = Duration::from_secs(1) / per_second;
         self.threads.push(thread::spawn(move || {
             shared.run_client(0, WAIT_MAX, |client, should_stop| {
                 requests::put_steadily(client, period, &shared.acknowledged, should_stop)
@@ -165,7 +166,8 @@ impl Workload {
 
     /// Runs a step. Returns how many writes were acknowledged meanwhile, and how long it took.
     pub fn writes_during(&self, step: impl FnOnce()) -> (usize, Duration) {
-        let (before, started) = (self.shared.acknowledged.lock().len(), Instant::now());
+        let before = self.shared.acknowledged.lock().len();
+        let started = Instant::now();
         step();
         (self.shared.acknowledged.lock().len() - before, started.elapsed())
     }
@@ -322,7 +324,8 @@ impl SharedState {
 }
 
 fn write(shared: &SharedState, number: usize) {
-    let (mut writer, mut due) = (Writer::new(number), Instant::now());
+    let mut writer = Writer::new(number);
+    let mut due = Instant::now();
     shared.run_client(number, REQUEST_TIMEOUT, |client, _| {
         let written = writer.write(client)?;
         shared.acknowledged.lock().extend(written);
@@ -373,10 +376,12 @@ fn list(shared: &SharedState, number: usize) {
 /// exist until its TTL has elapsed.
 fn write_event_keys(shared: &SharedState, number: usize) {
     let ttl = Duration::from_secs(EVENT_TTL.into());
-    let (mut sequence, mut live_keys) = (0_u64, Vec::<(String, Instant)>::new());
+    let mut sequence = 0_u64;
+    let mut live_keys = Vec::<(String, Instant)>::new();
     shared.run_client(number, REQUEST_TIMEOUT, |client, _| {
         sequence += 1;
-        let (name, requested_at) = (format!("events/{sequence}"), Instant::now());
+        let name = format!("events/{sequence}");
+        let requested_at = Instant::now();
         requests::put_with_lease(client, &name, EVENT_TTL.into())?;
         live_keys.push((format!("{PREFIX}{name}"), requested_at));
         let (_, found) = client.prefix(&format!("{PREFIX}events/"), Consistency::Linearizable)?;

@@ -71,8 +71,8 @@ fn both_architectures_exchange_writes_snapshots_and_directories() {
     cluster.check_same_data();
 
     // A snapshot file from the foreign member must have the same hash as the cluster.
-    let (etcdctl, file) =
-        (cluster.own_etcdctl().with_long_timeout(), cluster.path().join("saved.db"));
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let file = cluster.path().join("saved.db");
     let file = file.to_str().expect("temporary paths are UTF-8");
     etcdctl.to(&cluster.endpoints()[2..]).run(&["snapshot", "save", file]);
     let hash =

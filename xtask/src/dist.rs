@@ -75,7 +75,8 @@ fn copy_pages(from: &Path, into: &Path) -> Result<(), String> {
 fn archive(options: &Options, binaries: &BuiltBinaries) -> Result<PathBuf, String> {
     let name = format!("etcdd-v{VERSION}-linux-{}", binaries.architecture.name);
     let debug_name = format!("{name}-debug");
-    let (dir, debug_dir) = (options.output.join(&name), options.output.join(&debug_name));
+    let dir = options.output.join(&name);
+    let debug_dir = options.output.join(&debug_name);
     recreate_dir(&dir)?;
     recreate_dir(&debug_dir)?;
     for (_, binary) in BINARIES {

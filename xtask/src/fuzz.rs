@@ -40,7 +40,9 @@ pub(crate) fn briefly_with_sanitizer() -> Result<(), String> {
 }
 
 fn parse_options(arguments: &[String]) -> Option<FuzzOptions<'_>> {
-    let (mut targets, mut minutes, mut has_sanitizer) = (Vec::new(), 10.0, false);
+    let mut targets = Vec::new();
+    let mut minutes = 10.0;
+    let mut has_sanitizer = false;
     let mut words = arguments.iter().flat_map(|argument| argument.splitn(2, '='));
     while let Some(word) = words.next() {
         match word {
@@ -65,7 +67,8 @@ fn fuzz_targets(options: FuzzOptions<'_>) -> Result<(), String> {
     }
     let names = if options.targets.is_empty() { names } else { options.targets };
     println!("fuzzing {} targets for {} s each", names.len(), options.seconds_per_target);
-    let (next, scratch) = (AtomicUsize::new(0), ScratchDir::new());
+    let next = AtomicUsize::new(0);
+    let scratch = ScratchDir::new();
     let work = || {
         let names = iter::from_fn(|| names.get(next.fetch_add(1, Ordering::Relaxed)));
         let failures = names.filter_map(|name| {
@@ -100,15 +103,18 @@ fn build_with_sanitizer() -> Result<PathBuf, String> {
 
 /// Runs one target, and prints how many inputs it has tried. Its log stays next to its corpus.
 fn fuzz(mut fuzzer: Command, corpus_dir: &Path, name: &str) -> Result<(), String> {
-    let (inputs, log) = (corpus_dir.join(name), corpus_dir.join(format!("{name}-log")));
+    let inputs = corpus_dir.join(name);
+    let log = corpus_dir.join(format!("{name}-log"));
     fuzzer.env("ETCDD_FUZZ_TARGET", name).arg(&inputs);
     fuzzer
         .args([format!("-artifact_prefix={}.", inputs.display()), format!("-timeout={TIMEOUT_S}")]);
     fuzzer.args(["-verbosity=0", "-print_funcs=0", "-print_final_stats=1"]);
     fuzzer.stderr(File::create(&log).map_err(|error| io_error("creating", &log, &error))?);
-    let (result, printed) = (run_command(&mut fuzzer), read(&log)?);
+    let result = run_command(&mut fuzzer);
+    let printed = read(&log)?;
     if result.is_err() {
-        let (binary, inputs) = (fuzzer.get_program().display(), inputs.display());
+        let binary = fuzzer.get_program().display();
+        let inputs = inputs.display();
         return Err(format!("{printed}to repeat it: ETCDD_FUZZ_TARGET={name} {binary} {inputs}.*"));
     }
     let count =

@@ -53,7 +53,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 
 /// Returns the value of `--repository`, and the remaining arguments.
 fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String> {
-    let (mut repository, mut others) = (REPOSITORY, Vec::new());
+    let mut repository = REPOSITORY;
+    let mut others = Vec::new();
     for argument in arguments {
         match argument.strip_prefix("--repository=") {
             Some(value) => repository = value,
@@ -80,7 +81,8 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
     recreate_dir(&work)?;
     let root = work.join("root");
     populate_root(&root, &binaries)?;
-    let (manual, architecture) = (root.join("usr/share/doc/etcdd"), binaries.architecture);
+    let manual = root.join("usr/share/doc/etcdd");
+    let architecture = binaries.architecture;
     write(&manual.join(licenses::FILE), &licenses::text(options, architecture)?)?;
     write(&manual.join("LICENSE"), &read(&workspace_root().join("LICENSE"))?)?;
     let layer = work.join("layer.tar");
@@ -267,7 +269,8 @@ mod tests {
         let compose = compose.expect("the compose file can be read");
         assert!(compose.contains(&format!("image: {tag}\n")), "{tag}");
         let chart = fs::read_to_string(workspace_root().join("packaging/helm/etcdd/Chart.yaml"));
-        let (chart, version) = (chart.expect("the chart can be read"), env!("CARGO_PKG_VERSION"));
+        let chart = chart.expect("the chart can be read");
+        let version = env!("CARGO_PKG_VERSION");
         let versions = format!("version: {version}\n{}\n", tag.replace("etcdd:", "appVersion: "));
         assert!(chart.contains(&versions), "{versions}");
     }

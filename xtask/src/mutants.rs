@@ -61,20 +61,23 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     copy_sources(&dir.join("sources"))?;
     let sample = draw_sample(&dir, &options)?;
     write(&dir.join("sample"), &Vec::from_iter(sample.iter().cloned()).join("\n"))?;
-    let (mut total, mut report) = (MutantResults::default(), String::new());
+    let mut total = MutantResults::default();
+    let mut report = String::new();
     for (prefix, package, dependents) in CRATES {
         let mutants =
             Vec::from_iter(sample.iter().filter(|name| name.starts_with(prefix)).cloned());
         let own = test_mutants(&dir, package, &[package], &mutants)?;
         let MutantResults { detected, timeouts, survivors } =
             test_mutants(&dir, package, dependents, &own.survivors)?;
-        let (detected, count) = (own.detected + detected, own.detected + own.survivors.len());
+        let detected = own.detected + detected;
+        let count = own.detected + own.survivors.len();
         report += &format!("{package}: {detected} of {count}, {} by its own tests\n", own.detected);
         total.detected += detected;
         total.timeouts += own.timeouts + timeouts;
         total.survivors.extend(survivors);
     }
-    let (survivors, path) = (total.survivors.join("\n"), dir.join("survivors"));
+    let survivors = total.survivors.join("\n");
+    let path = dir.join("survivors");
     write(&path, &survivors)?;
     println!(
         "\nThese mutants survived, and are listed in {}:\n{survivors}\n\n{report}",
@@ -109,7 +112,8 @@ fn copy_sources(into: &Path) -> Result<(), String> {
     recreate_dir(into)?;
     let files = git(&["ls-files", "--cached", "--others", "--exclude-standard"])?;
     for file in files.ok_or("this needs a Git checkout")?.lines() {
-        let (from, to) = (workspace_root().join(file), into.join(file));
+        let from = workspace_root().join(file);
+        let to = into.join(file);
         fs::create_dir_all(to.parent().unwrap_or(into))
             .and_then(|()| fs::copy(&from, &to))
             .map_err(|error| io_error("copying", &from, &error))?;
@@ -147,7 +151,8 @@ fn test_mutants(
     if mutants.is_empty() {
         return Ok(MutantResults::default());
     }
-    let (mut command, scratch) = (cargo_mutants(dir), ScratchDir::new());
+    let mut command = cargo_mutants(dir);
+    let scratch = ScratchDir::new();
     let logs = dir.join(format!("{package}-by-{}", test_packages[0]));
     command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
     command.args(["--in-place", "--package", package, "--output"]).arg(&logs);

@@ -41,7 +41,8 @@ pub(crate) fn for_tests(options: &Options) -> Result<(), String> {
 /// package format to its compression method, where that is not the default.
 fn packages(options: &Options, revisions: &[u32], compression: Value) -> Result<(), String> {
     run_command(Command::new("packaging/setup").arg("nfpm"))?;
-    let (binaries, work) = (options.binaries()?, options.output.join("packages"));
+    let binaries = options.binaries()?;
+    let work = options.output.join("packages");
     recreate_dir(&work)?;
     populate_usr(&work.join("usr"), options, &binaries)?;
     let file = work.join("nfpm.json");
@@ -70,8 +71,8 @@ fn populate_usr(usr: &Path, options: &Options, binaries: &BuiltBinaries) -> Resu
         let link = usr.join("bin").join(&prefixed);
         let linked = symlink(format!("../{PRIVATE_DIR}/bin/{binary}"), &link);
         linked.map_err(|error| io_error("making", &link, &error))?;
-        let (page, scripts) =
-            (manuals::manual_page(binaries, binary)?, manuals::completions(binaries, binary)?);
+        let page = manuals::manual_page(binaries, binary)?;
+        let scripts = manuals::completions(binaries, binary)?;
         for (root, name) in [(usr, prefixed.as_str()), (&private, binary)] {
             write(&root.join(format!("share/man/man1/{name}.1")), &page)?;
             for (shell, script) in &scripts {
@@ -104,7 +105,8 @@ fn completion_path(shell: &str, name: &str, is_in_usr: bool) -> Option<String> {
 fn nfpm_config(work: &Path, binaries: &BuiltBinaries, revision: u32) -> Result<Value, String> {
     let script = |name: &str| format!("packaging/scripts/{name}");
     let configuration = |name: &str, dir: &str, mode: u32| {
-        let (source, path) = (format!("packaging/{name}"), format!("{dir}/etcdd.conf"));
+        let source = format!("packaging/{name}");
+        let path = format!("{dir}/etcdd.conf");
         json!({"src": source, "dst": path, "type": "config|noreplace", "file_info": {"mode": mode}})
     };
     let glibc = binaries.glibc_minor()?;

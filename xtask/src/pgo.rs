@@ -145,7 +145,8 @@ mod tests {
     #[test]
     fn the_version_of_llvm_is_found_in_the_output_of_the_compiler_and_of_its_tools() {
         let rustc = "rustc 1.95.0\nhost: x86_64-unknown-linux-gnu\nLLVM version: 22.1.2\n";
-        let (host, llvm) = ("x86_64-unknown-linux-gnu".to_owned(), "22".to_owned());
+        let host = "x86_64-unknown-linux-gnu".to_owned();
+        let llvm = "22".to_owned();
         assert_eq!(Compiler::parse(rustc), Some(Compiler { host, llvm }));
         assert_eq!(Compiler::parse("rustc 1.95.0\n"), None);
         assert_eq!(llvm_major("Debian LLVM version 22.1.8\n  Optimized build.\n"), Some("22"));

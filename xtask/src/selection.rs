@@ -104,7 +104,8 @@ impl ServerBuild {
 
 /// Builds the binaries into their own directory, so that no other test can start them by mistake.
 fn build_with_planted_bugs() -> Result<PathBuf, String> {
-    let (built, directory) = (target()?.join("debug"), target()?.join("planted"));
+    let built = target()?.join("debug");
+    let directory = target()?.join("planted");
     recreate_dir(&directory)?;
     run_command(&mut cargo("build --features=etcdd-api/planted"))?;
     let binaries = ["etcdd", "etcdctl", "etcdutl"];

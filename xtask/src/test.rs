@@ -74,8 +74,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 
 impl<'a> TestRequest<'a> {
     fn parse(arguments: &[&'a str]) -> Result<Self, String> {
-        let (mut request, mut words) = (Self::default(), arguments.iter().copied());
-        let (mut names_suites, mut has_all_components) = (false, false);
+        let mut request = Self::default();
+        let mut words = arguments.iter().copied();
+        let mut names_suites = false;
+        let mut has_all_components = false;
         let mut previous = "";
         for word in words.by_ref().take_while(|word| *word != "--") {
             let is_target = std::mem::replace(&mut previous, word) == "--test";
@@ -119,7 +121,8 @@ impl<'a> TestRequest<'a> {
     fn run(&self) -> Result<(), String> {
         println!("suites: {}; test arguments: {:?}", self.suites.join(", "), self.test_arguments);
         step::names(&self.test_arguments).iter().try_for_each(|name| self.check_name(name))?;
-        let (mut summary, mut failed) = (String::new(), Vec::new());
+        let mut summary = String::new();
+        let mut failed = Vec::new();
         for suite in self.selected_suites() {
             for (title, seconds, result) in self.run_suite(suite) {
                 failed.extend(result.is_err().then_some(suite.name));
@@ -159,7 +162,8 @@ impl<'a> TestRequest<'a> {
     /// Runs the selected steps of a suite. Returns the title, duration in seconds and result of
     /// each.
     fn run_suite(&self, suite: &Suite) -> Vec<(String, u64, Result<(), String>)> {
-        let (mut results, mut has_tools) = (Vec::new(), false);
+        let mut results = Vec::new();
+        let mut has_tools = false;
         for step in suite.steps {
             let start = Instant::now();
             let is_selected = step.is_selected(&self.test_arguments);

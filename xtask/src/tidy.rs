@@ -18,6 +18,7 @@ mod snippets;
 mod source;
 mod string_errors;
 mod suites;
+mod tuples;
 mod unsafety;
 mod vague;
 mod violation;
@@ -34,7 +35,7 @@ use crate::build::usage;
 pub(crate) const SUMMARY: &str = "check layers, circles, purity, sizes, words, links, manifests, \
     suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Violation>; 16] = [
+const CHECKS: [fn(&Workspace) -> Vec<Violation>; 17] = [
     circles::check,
     crate_roots::check,
     default_members::check,
@@ -48,6 +49,7 @@ const CHECKS: [fn(&Workspace) -> Vec<Violation>; 16] = [
     snippets::check,
     string_errors::check,
     suites::check,
+    tuples::check,
     unsafety::check,
     vague::check,
     words::check,

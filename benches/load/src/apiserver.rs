@@ -105,7 +105,8 @@ impl ApiserverBench {
 impl ApiEndpoint {
     /// Starts an API server, and waits until it is ready and has filled its watch cache.
     pub(crate) fn start(member: &MtlsCluster, flags: &[&str]) -> (Process, Self) {
-        let (address, directory) = (free_address(), member.certificates.path().to_string_lossy());
+        let address = free_address();
+        let directory = member.certificates.path().to_string_lossy();
         let (host, port) = address.split_once(':').expect("an address has a port");
         let mut command = Command::new(Tools::installed().kubernetes().join("kube-apiserver"));
         command.args(FLAGS.split(' ').map(|flag| flag.replace("DIR", &directory))).args(flags);
@@ -132,9 +133,11 @@ impl ApiEndpoint {
     /// Creates the objects in `numbers` with concurrent clients, and returns the latencies.
     fn create(&self, numbers: Range<usize>, clients: usize) -> Result<Histogram, BenchError> {
         let write = |first: usize| -> Result<Histogram, BenchError> {
-            let (mut client, mut latencies) = (self.connect()?, Histogram::default());
+            let mut client = self.connect()?;
+            let mut latencies = Histogram::default();
             for number in numbers.clone().skip(first).step_by(clients) {
-                let (object, began) = (config_map(number), Instant::now());
+                let object = config_map(number);
+                let began = Instant::now();
                 client.send("POST", CONFIG_MAPS, object)?;
                 latencies.record(began.elapsed());
             }
@@ -154,8 +157,10 @@ impl ApiEndpoint {
     /// Lists all objects in pages of `limit`, and returns the total request time. Decoding in the
     /// client is not included.
     fn list(&self, limit: usize, objects: usize) -> Result<Duration, BenchError> {
-        let (mut client, mut time) = (self.connect()?, Duration::ZERO);
-        let (mut listed, mut next) = (0, Some(String::new()));
+        let mut client = self.connect()?;
+        let mut time = Duration::ZERO;
+        let mut listed = 0;
+        let mut next = Some(String::new());
         while let Some(token) = next {
             let began = Instant::now();
             let page = client.get(&format!("{CONFIG_MAPS}?limit={limit}&continue={token}"))?;

@@ -201,7 +201,8 @@ fn time_requests(runner: &mut Runner, contender: &Contender) -> Result<(), Bench
     let mut cluster = contender.start(1);
     let shell = Shell::new(contender, &mut cluster)?;
     let mut pool = Pool::open(&cluster.endpoints(), 10)?;
-    let (warmup, measured) = (Duration::ZERO, Duration::from_secs(2));
+    let warmup = Duration::ZERO;
+    let measured = Duration::from_secs(2);
     let params = LoadParams { clients: CLIENTS, warmup, measured };
     let outcome = run_keep_alives(&mut pool, CLIENTS, params, &shell.pids)?.require_responses()?;
     let cpu = Metric("server CPU ms", outcome.cpu_per_thousand() * 1e5, Goal::Cost);
@@ -271,13 +272,15 @@ fn time_membership_commands(runner: &mut Runner, contender: &Contender) -> Resul
 }
 
 fn time_make_mirror(runner: &mut Runner, contender: &Contender) -> Result<(), BenchError> {
-    let (mut source, target) = (contender.start(1), contender.start(1));
+    let mut source = contender.start(1);
+    let target = contender.start(1);
     fill(&mut Pool::open(&source.endpoints(), 1)?, 0, 5_000, VALUE_BYTES, &[])?;
     let shell = Shell::new(contender, &mut source)?;
     shell.output("etcdctl put zzz last");
     let mut command = shell.command(&format!("exec etcdctl make-mirror {}", target.endpoints()[0]));
     shell.measure(runner, "`etcdctl make-mirror` of 5,000 keys", || {
-        let (_mirror, mut client) = (Process::spawn(&mut command, None), target.client());
+        let _mirror = Process::spawn(&mut command, None);
+        let mut client = target.client();
         eventually(WAIT_MAX, "the last key", || {
             let last = client.get("zzz", integration::Consistency::Serializable);
             last.map_err(|error| error.to_string())?.ok_or_else(|| "it is missing".to_owned())

@@ -133,10 +133,12 @@ impl FailoverBench {
             for &members in &self.members {
                 runner.members = Some(members);
                 runner.run_rounds(&fault.name(), &contenders, 1, |runner, contender| {
-                    let (server, is_candidate) = (runner.server, runner.is_tested());
+                    let server = runner.server;
+                    let is_candidate = runner.is_tested();
                     let is_slow = !is_candidate && fault.targets_leader() && fault != Fault::Term;
                     let overlap = if is_slow { self.overlap.min(self.rounds) } else { 1 };
-                    let (rounds, failures) = (Vec::new(), Vec::new());
+                    let rounds = Vec::new();
+                    let failures = Vec::new();
                     let cell = FailoverCell {
                         server,
                         is_candidate,
@@ -173,7 +175,9 @@ fn run_cell(
     rounds: usize,
     interrupted: &AtomicBool,
 ) -> FailoverCell {
-    let (members, fault, overlap) = (cell.members, cell.fault, cell.overlap);
+    let members = cell.members;
+    let fault = cell.fault;
+    let overlap = cell.overlap;
     let cell = Mutex::new(cell);
     run_staggered(rounds, overlap, interrupted, |_, slot| {
         match catch_panic(|| RoundSetup { contender, members, fault, slot, interrupted }.run()) {
@@ -191,7 +195,8 @@ fn watch_signals() -> io::Result<Arc<AtomicBool>> {
     let runtime = Builder::new_current_thread().enable_io().build()?;
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         let _context = runtime.enter();
-        let (mut signals, interrupted) = (signal(kind)?, Arc::clone(&interrupted));
+        let mut signals = signal(kind)?;
+        let interrupted = Arc::clone(&interrupted);
         runtime.spawn(async move {
             signals.recv().await;
             interrupted.store(true, Ordering::Relaxed);

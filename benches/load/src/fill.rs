@@ -67,8 +67,10 @@ pub(crate) fn call_all(
     in_flight_max: usize,
     mut call: impl FnMut(usize, &mut Streams),
 ) -> Result<LoadOutcome, BenchError> {
-    let (mut numbers, mut in_flight) = (0..calls, BTreeMap::new());
-    let (mut outcome, mut progress) = (LoadOutcome::default(), Instant::now());
+    let mut numbers = 0..calls;
+    let mut in_flight = BTreeMap::new();
+    let mut outcome = LoadOutcome::default();
+    let mut progress = Instant::now();
     while outcome.responses < calls as u64 {
         for number in numbers.by_ref().take(in_flight_max - in_flight.len()) {
             in_flight.insert(number as u64, Instant::now());
@@ -101,8 +103,8 @@ fn write_keys(
     pids: &[u32],
 ) -> Result<LoadOutcome, BenchError> {
     let meter = UsageMeter::start(pids)?;
-    let (mut txn, mut noise) =
-        (template(prefix, BATCH, value_bytes), RandomText::new(number(0) as u64));
+    let mut txn = template(prefix, BATCH, value_bytes);
+    let mut noise = RandomText::new(number(0) as u64);
     let written = call_all(pool, keys.div_ceil(BATCH), CLIENTS, |call, streams| {
         let left = call * BATCH..keys;
         if left.len() < BATCH {

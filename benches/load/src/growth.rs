@@ -102,9 +102,10 @@ fn measure(
     from: usize,
     keys: usize,
 ) -> Result<[f64; METRIC_NAMES.len()], BenchError> {
-    let (endpoints, member) = (cluster.endpoints(), &mut cluster.members[0]);
-    let (pids, connect) =
-        ([member.process().pid()], || Pool::open(&endpoints, LOAD_PARAMS.clients));
+    let endpoints = cluster.endpoints();
+    let member = &mut cluster.members[0];
+    let pids = [member.process().pid()];
+    let connect = || Pool::open(&endpoints, LOAD_PARAMS.clients);
     let began = Instant::now();
     for from in (from..keys).step_by(STEP_KEYS) {
         let step = || fill(&mut connect()?, from, keys.min(from + STEP_KEYS), VALUE_BYTES, &pids);

@@ -80,7 +80,8 @@ pub struct JournalBench {
 impl JournalBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
     pub fn run(&self) -> Result<bool, BenchError> {
-        let (tested, rows) = (self.tested.contender()?, JournalRow::selected(&self.rows));
+        let tested = self.tested.contender()?;
+        let rows = JournalRow::selected(&self.rows);
         let mut contenders = vec![(tested.name, ServerBinary::Etcdd(tested.server.path))];
         if rows.iter().any(|row| row.includes_kine()) {
             contenders.insert(0, ServerBinary::kine(self.kine.as_deref(), self.kine_connections)?);

@@ -188,7 +188,8 @@ fn run(
     let mut clusters: Vec<Cluster> = contenders.iter().map(start).collect();
     let (message_sender, messages) = mpsc::channel();
     let measured = thread::scope(|scope| -> io::Result<Vec<ClientResults>> {
-        let (mut starts, mut threads) = (Vec::new(), Vec::new());
+        let mut starts = Vec::new();
+        let mut threads = Vec::new();
         for (system, cluster) in clusters.iter_mut().enumerate() {
             let endpoints = cluster.endpoints();
             let (start, started) = mpsc::channel();

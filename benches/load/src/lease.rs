@@ -93,7 +93,8 @@ impl KeepAliveLoad {
             next: 0,
             sent_at: VecDeque::new(),
         };
-        let (lease_streams, now) = ((0..connections).map(state).collect(), Instant::now());
+        let lease_streams = (0..connections).map(state).collect();
+        let now = Instant::now();
         Self {
             lease_streams,
             window_start: now,

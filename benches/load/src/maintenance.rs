@@ -92,7 +92,9 @@ pub(crate) fn run_maintenance(
     writer.finish(pool)?;
     let mut phases = writer.phases.into_iter().skip(1);
     let mut next = || phases.next().expect("four phases have run");
-    let (baseline, compaction, defragment) = (next(), next(), next());
+    let baseline = next();
+    let compaction = next();
+    let defragment = next();
     let skipped = (baseline.began.as_nanos() / SLOT.as_nanos()) as usize;
     let first = baseline.began;
     let shifted = |phase: PhaseResult| PhaseResult { began: phase.began - first, ..phase };

@@ -179,7 +179,8 @@ impl Matrix {
         let mut done = Vec::new();
         // The ratio of actual to estimated time for the cells so far corrects the remaining
         // estimate.
-        let (mut estimated, mut actual) = (Duration::ZERO, Duration::ZERO);
+        let mut estimated = Duration::ZERO;
+        let mut actual = Duration::ZERO;
         for (position, (combination, members, plan)) in self.cells.iter().enumerate() {
             let name = cell::name(*combination, *members, plan);
             let left: Duration = self.cells[position..].iter().map(|cell| cell.2.estimate(1)).sum();

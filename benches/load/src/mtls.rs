@@ -47,8 +47,10 @@ impl MtlsCluster {
         members: usize,
         extra_flags: &[&str],
     ) -> Result<Self, BenchError> {
-        let (certificates, ca) = (TempDir::new()?, Authority::new("benchmark"));
-        let (directory, host) = (certificates.path(), loopback_ip());
+        let certificates = TempDir::new()?;
+        let ca = Authority::new("benchmark");
+        let directory = certificates.path();
+        let host = loopback_ip();
         let trusted = directory.join("ca.pem");
         fs::write(&trusted, ca.certificate())?;
         let subject = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("root") };

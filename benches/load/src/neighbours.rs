@@ -94,7 +94,8 @@ impl NeighboursBench {
         for contender in contenders.iter_mut().filter(|contender| contender.server.is_etcdd()) {
             contender.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
         }
-        let (size, time) = (plural(self.members, "member"), self.seconds);
+        let size = plural(self.members, "member");
+        let time = self.seconds;
         let settings = format!("{size}; {} of {time:?}", plural(self.rounds, "round"));
         let mut runner = Runner::new(Report::new(names(&contenders), &settings));
         for kind in GreedyKind::selected(&self.kinds) {
@@ -119,7 +120,9 @@ impl NeighboursBench {
         let leader = leader_first(&mut cluster).swap_remove(0);
         let (quiet, token) = prepare(&leader, kind)?;
         let stop = StopSignal::after(WARMUP + self.seconds);
-        let (leader, token, stop) = (&leader, token.as_deref(), &stop);
+        let leader = &leader;
+        let token = token.as_deref();
+        let stop = &stop;
         thread::scope(|scope| {
             let quiet =
                 scope.spawn(|| open_loop::run(&quiet, QUIET_RATE, stop, send_quiet_request));
@@ -163,7 +166,8 @@ fn prepare(leader: &str, kind: GreedyKind) -> Result<(Destination, Option<String
     let mut pool = Pool::open(&endpoints, 1)?;
     fill(&mut pool, 0, KEYS, VALUE_BYTES, &[])?;
     pool.call(GRANT, &framed(&LEASE), GRANT_TIMEOUT)?;
-    let (mut token, mut greedy) = (None, None);
+    let mut token = None;
+    let mut greedy = None;
     if kind.clients().contains(&GreedyKind::Logins) {
         let root = users::enable(&mut pool)?;
         token = Some(users::token(&mut pool, root)?);

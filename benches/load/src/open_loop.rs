@@ -45,7 +45,8 @@ where
             stubs.push(destination.connect(number).await?);
         }
         let mut ticks = ticks(Pace::new(Instant::now(), per_second));
-        let (mut in_flight, mut completed) = (JoinSet::new(), Vec::new());
+        let mut in_flight = JoinSet::new();
+        let mut completed = Vec::new();
         let mut number = 0;
         while !stop.is_reached() {
             let due = ticks.recv().await.expect("the thread runs as long as its receiver");
@@ -117,7 +118,8 @@ mod tests {
 
     #[test]
     fn requests_count_in_the_period_of_their_scheduled_start_even_if_they_fail() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let requests = [
             TimedRequest { number: 0, due: start, latency: second * 5, failure: None },
             TimedRequest {

@@ -99,7 +99,8 @@ impl Trial {
 
     /// Returns the `--help` text, which lists the names that [`Trial::parse`] accepts.
     pub(crate) fn help() -> String {
-        let (all, defaults) = (Self::list(&Self::all()), Self::list(&Self::DEFAULTS));
+        let all = Self::list(&Self::all());
+        let defaults = Self::list(&Self::DEFAULTS);
         format!("Some of {all}; all; or usual, the default: {defaults}")
     }
 

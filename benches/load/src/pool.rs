@@ -128,7 +128,8 @@ impl Pool {
         epoll::add(&self.epoll, &socket, data, epoll::EventFlags::IN).map_err(io::Error::from)?;
         entry.connection = Connection::new(entry.authority.clone());
         entry.socket = Some(socket);
-        (entry.is_full, entry.has_received) = (false, false);
+        entry.is_full = false;
+        entry.has_received = false;
         Ok(())
     }
 
@@ -241,7 +242,8 @@ impl Pool {
         timeout: Duration,
     ) -> Result<Vec<u8>, BenchError> {
         let deadline = Instant::now() + timeout;
-        let (mut response, mut end) = (Vec::new(), None);
+        let mut response = Vec::new();
+        let mut end = None;
         self.streams(0).call(path, message, 0);
         while end.is_none() && Instant::now() < deadline {
             self.poll(deadline, &mut |event, _| match event {

@@ -114,7 +114,8 @@ impl Report {
     /// Formats the conditions, the table, the notes and the failures as Markdown.
     pub(crate) fn markdown(&self) -> String {
         let notes: String = self.notes.iter().map(|note| format!("\n{}\n", note.trim())).collect();
-        let (table, failures) = (self.table(), format_failures(&self.failures));
+        let table = self.table();
+        let failures = format_failures(&self.failures);
         format!("{}\n\n{LEGEND}\n\n{table}{notes}{failures}", self.conditions)
     }
 
@@ -141,7 +142,8 @@ impl Report {
     pub(crate) fn cell(&self, line: &MetricRow, server: usize) -> String {
         let mut text = format_value(line.median(server));
         let values = || line.rounds[server].iter().copied();
-        let (least, most) = (values().reduce(f64::min), values().reduce(f64::max));
+        let least = values().reduce(f64::min);
+        let most = values().reduce(f64::max);
         if least < most {
             text += &format!(" ({}–{})", format_value(least), format_value(most));
         }
@@ -157,7 +159,8 @@ impl Report {
     pub(crate) fn json(&self) -> Value {
         let row = |line: &MetricRow| {
             let numbers = |(server, name): (usize, &String)| {
-                let (rounds, median) = (&line.rounds[server], line.median(server));
+                let rounds = &line.rounds[server];
+                let median = line.median(server);
                 let gain = line.gain(server, self.tested);
                 let all = json!({ "rounds": rounds, "median": median, "candidate_better": gain });
                 (name.clone(), all)

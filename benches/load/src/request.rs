@@ -216,7 +216,9 @@ pub(crate) fn write_or_read(
     write: Request,
 ) -> TxnRequest {
     let read = Request::RequestRange(RangeRequest { key: key.clone(), ..RangeRequest::default() });
-    let (target, result, target_union) = (target.into(), result.into(), Some(value));
+    let target = target.into();
+    let result = result.into();
+    let target_union = Some(value);
     let compare = vec![Compare { result, target, key, target_union, ..Compare::default() }];
     let only = |operation| vec![RequestOp { request: Some(operation) }];
     TxnRequest { compare, success: only(write), failure: only(read) }

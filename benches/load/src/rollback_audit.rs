@@ -58,7 +58,8 @@ impl RollbackBench {
 impl AuditBench {
     /// Runs the benchmark, and prints its report. Returns whether every put was logged.
     pub fn run(&self) -> Result<bool, BenchError> {
-        let (tested, directory) = (self.tested.contender()?, TempDir::new()?);
+        let tested = self.tested.contender()?;
+        let directory = TempDir::new()?;
         let log = directory.path().join("audit.log");
         let contenders = [("audit off", String::new()), ("audit on", log.display().to_string())]
             .map(|(name, output)| Contender {
@@ -97,7 +98,8 @@ impl AuditBench {
 
 fn roll_back(runner: &mut Runner, contender: &Contender, keys: usize) -> Result<(), BenchError> {
     let mut cluster = contender.start(1);
-    let (pid, endpoints) = (pids(&mut cluster)[0], cluster.endpoints());
+    let pid = pids(&mut cluster)[0];
+    let endpoints = cluster.endpoints();
     let ctl = Etcdctl { path: contender.tool("etcdctl"), endpoints, flags: Vec::new() }
         .with_long_timeout();
     fill(&mut Pool::open(&ctl.endpoints, 1)?, 0, keys, VALUE_BYTES, &[])?;

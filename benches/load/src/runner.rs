@@ -60,7 +60,8 @@ impl Runner {
     ) {
         for round in 1..=rounds {
             for (server, contender) in contenders.iter().enumerate() {
-                (self.round, self.server) = (round, server);
+                self.round = round;
+                self.server = server;
                 self.run_step(load, |runner| measure(runner, contender));
             }
         }

@@ -108,7 +108,8 @@ pub struct ScalingBench {
 impl ScalingBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
     pub fn run(&self) -> Result<bool, BenchError> {
-        let (contender, sizes) = (self.tested.contender()?, [self.keys, 10 * self.keys]);
+        let contender = self.tested.contender()?;
+        let sizes = [self.keys, 10 * self.keys];
         let names = sizes.map(|keys| format!("{keys} keys")).to_vec();
         let mut runner = Runner::new(Report::new(names, &contender.name));
         runner.run_rounds("commands", &sizes, 1, |runner, &keys| {
@@ -128,7 +129,8 @@ impl ScalingBench {
 impl PeriodicTask {
     /// Returns the CPU time of all members per run of the task, including the puts before it.
     fn cpu_ms(&self, contender: &Contender, keys: usize) -> Result<f64, BenchError> {
-        let (target, mut cluster) = (TempDir::new()?, start_filled(contender, self.members, keys)?);
+        let target = TempDir::new()?;
+        let mut cluster = start_filled(contender, self.members, keys)?;
         for member in &mut cluster.members {
             for flag in self.flags.split_whitespace() {
                 member.add_flag(flag.replace("TARGET", &target.path().to_string_lossy()));

@@ -82,11 +82,12 @@ impl SectionUpdate {
     }
 
     fn update_table(&self, page: &Path, slot: &TableSlot) -> Result<bool, BenchError> {
-        let (mut printed, mut has_passed) = (ParsedReports::default(), true);
+        let mut printed = ParsedReports::default();
+        let mut has_passed = true;
         let plots = self.root.join("benches");
         for line in &slot.commands {
-            let (benchmark, directory) =
-                (line.split(' ').next().unwrap_or_default(), TempDir::new()?);
+            let benchmark = line.split(' ').next().unwrap_or_default();
+            let directory = TempDir::new()?;
             let mut command = Command::new(env::current_exe()?);
             command.args(line.split_whitespace());
             if WITH_OUTPUT.contains(&benchmark) {
@@ -135,7 +136,8 @@ fn read(page: &Path) -> Result<String, BenchError> {
 }
 
 fn find_tables(page: &str) -> Result<Vec<TableSlot>, BenchError> {
-    let (mut tables, mut offset) = (Vec::new(), 0);
+    let mut tables = Vec::new();
+    let mut offset = 0;
     for line in page.split_inclusive('\n') {
         offset += line.len();
         let (layout, rest) = match line.trim_end().trim_end_matches(" -->").split_once(" of ") {

@@ -92,7 +92,8 @@ impl SingleLoad {
         let LoadOptions { keys, value_bytes, watchers, rate, ref pids, .. } = *options;
         let pool = &mut Pool::open(&options.endpoints, options.connections)?;
         pool.settle()?;
-        let (warmup, measured) = (Duration::from_secs(1), options.seconds);
+        let warmup = Duration::from_secs(1);
+        let measured = options.seconds;
         let params = LoadParams { clients: options.clients, warmup, measured };
         let mut run_load = |load| run(pool, load, params, pids);
         let outcome = match self {

@@ -81,7 +81,8 @@ impl SmallBench {
                 }
             }
             for (load, members, server, thread) in clusters {
-                (runner.members, runner.server) = (Some(members), server);
+                runner.members = Some(members);
+                runner.server = server;
                 let metrics = thread.join().expect("an attempt does not panic");
                 runner.run_step(load, |runner| metrics.map(|metrics| runner.add(load, &metrics)));
             }
@@ -102,7 +103,8 @@ impl SmallBench {
         let mut cluster = contender.start_at(&[], members, flags, |_, member| {
             member.data_dir = device.mount_point.join(&member.name);
         });
-        let (leader, pids) = (leader_first(&mut cluster).swap_remove(0), pids(&mut cluster));
+        let leader = leader_first(&mut cluster).swap_remove(0);
+        let pids = pids(&mut cluster);
         let mut kubelets = Vec::new();
         for _ in 0..nodes {
             let mut script = RequestScript::open(&leader, RequestKind::Txn, 1)?;
@@ -110,7 +112,8 @@ impl SmallBench {
             kubelets.push(script);
         }
         update_leases(&mut kubelets, &pids, WARMUP)?;
-        let (before, began) = (device.bytes_written()?, Instant::now());
+        let before = device.bytes_written()?;
+        let began = Instant::now();
         let work = update_leases(&mut kubelets, &pids, self.seconds)?.total();
         let member_seconds = began.elapsed().as_secs_f64() * members as f64;
         let bytes_written = (device.bytes_written()? - before) as f64 / MIB;
@@ -132,7 +135,8 @@ fn update_leases(
     pids: &[u32],
     time: Duration,
 ) -> Result<ThreadUsage, BenchError> {
-    let (mut usage, began) = (ThreadUsage::start(pids)?, Instant::now());
+    let mut usage = ThreadUsage::start(pids)?;
+    let began = Instant::now();
     let mut kubelet_order = (0..kubelets.len()).cycle();
     for step in 1..=time.div_duration_f64(UPDATE_EVERY).ceil() as u32 {
         if let Some(next) = kubelet_order.next() {
@@ -153,7 +157,8 @@ struct LoopDevice {
 impl LoopDevice {
     fn mount(bytes: u64) -> Result<Self, BenchError> {
         let files = TempDir::with_prefix("etcdd-device-")?;
-        let (image, mount_point) = (files.path().join("image"), files.path().join("mounted"));
+        let image = files.path().join("image");
+        let mount_point = files.path().join("mounted");
         File::create(&image)?.set_len(bytes)?;
         fs::create_dir(&mount_point)?;
         succeed(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image));

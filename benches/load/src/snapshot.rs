@@ -70,7 +70,8 @@ impl SnapshotBench {
 
 fn measure(contender: &Contender, keys: usize) -> Result<[(&'static str, f64); 10], BenchError> {
     let mut cluster = Cluster::start_server(&contender.server, 1, &["--quota-backend-bytes=-1"]);
-    let (file, endpoints) = (cluster.path().join("snapshot"), cluster.endpoints());
+    let file = cluster.path().join("snapshot");
+    let endpoints = cluster.endpoints();
     let member = &mut cluster.members[0];
     let pid = member.process().pid();
     eprintln!("{}: writing {keys} keys", contender.name);
@@ -152,7 +153,8 @@ pub(crate) fn put_p99_during<T>(
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         let puts = scope.spawn(|| {
-            let (mut times, value) = (Histogram::default(), "v".repeat(256));
+            let mut times = Histogram::default();
+            let value = "v".repeat(256);
             while !is_done.load(Ordering::Relaxed) {
                 let began = Instant::now();
                 if let Err(failure) = client.put("steady", &value) {

@@ -75,7 +75,8 @@ impl TargetsBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
     pub fn run(&self) -> Result<bool, BenchError> {
         let contenders = self.tested.with_references(self.reference.split(','))?;
-        let (rows, mut binaries) = (TargetRow::selected(&self.rows), Vec::new());
+        let rows = TargetRow::selected(&self.rows);
+        let mut binaries = Vec::new();
         for (position, contender) in contenders.iter().enumerate() {
             let tools = match position {
                 0 => [&self.reference_etcdctl, &self.reference_etcdutl],
@@ -116,7 +117,8 @@ impl TargetsBench {
     fn measure_floor(&self, rows: &[TargetRow], runner: &mut Runner) -> Result<(), BenchError> {
         let DataSet::Small(members) = rows[0].data_set() else { return Ok(()) };
         let floor = FloorCluster::start(members)?;
-        let (endpoints, pids) = (floor.endpoints()?, floor.pids());
+        let endpoints = floor.endpoints()?;
+        let pids = floor.pids();
         let loads = LoadRunner { endpoints, pids, keys: KEYS, options: self.measurement() };
         for &row in rows {
             wait_for_idle(&loads.pids)?;

@@ -364,7 +364,8 @@ mod tests {
     #[test]
     fn puts_use_existing_keys_and_different_values() {
         let mut rng = Rng::with_seed(1);
-        let (one, other) = (random_put(1, 4_096, &mut rng), random_put(1, 4_096, &mut rng));
+        let one = random_put(1, 4_096, &mut rng);
+        let other = random_put(1, 4_096, &mut rng);
         assert_eq!((one.key.to_vec(), one.value.len()), (key(PREFIX, 0), 4_096));
         assert_ne!(one.value, other.value);
     }

@@ -23,9 +23,11 @@ pub(crate) struct ToolCost {
 
 pub(crate) fn run(command: &mut Command, servers: &[u32]) -> Result<ToolCost, BenchError> {
     let resident = |pids: &[u32]| Usage::of(pids).map(|usage| usage.resident_bytes as f64 / MIB);
-    let (began, before) = (Instant::now(), resident(servers)?);
+    let began = Instant::now();
+    let before = resident(servers)?;
     let mut process = Process::spawn(command, None);
-    let (mut tool_mib, mut server_mib) = (0.0_f64, 0.0_f64);
+    let mut tool_mib = 0.0_f64;
+    let mut server_mib = 0.0_f64;
     while !process.has_exited() {
         // The tool may exit at any moment, and then its memory cannot be read.
         tool_mib = tool_mib.max(peak_resident(process.pid()).unwrap_or_default() as f64 / MIB);

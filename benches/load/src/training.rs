@@ -107,7 +107,8 @@ impl TrainingPlan {
     }
 
     fn send_loads(self, cluster: &mut Cluster) -> Result<(), BenchError> {
-        let (Self { keys, clients, time, .. }, value_bytes) = (self, VALUE_BYTES);
+        let Self { keys, clients, time, .. } = self;
+        let value_bytes = VALUE_BYTES;
         let endpoints = leader_first(cluster);
         let pool = || Pool::open(&endpoints, CONNECTIONS);
         eventually(WAIT_MAX, "writing keys", || fill(&mut pool()?, 0, keys, value_bytes, &[]));
@@ -122,7 +123,9 @@ impl TrainingPlan {
         }
         self.send(&to, Load::Get { keys, serializable: true }, FEW_CLIENTS);
         for (watchers, streams) in [(1, 1), (clients, CONNECTIONS)] {
-            let (per_second, warmup, measured) = (None, Duration::ZERO, time);
+            let per_second = None;
+            let warmup = Duration::ZERO;
+            let measured = time;
             let params =
                 WatchParams { watchers, streams, per_second, value_bytes, warmup, measured };
             retry_until_clean("watchers", || watch(&mut pool()?, params, &[]));

@@ -42,7 +42,8 @@ impl Usage {
             let ticks = cpu_ticks(&read("stat")?);
             sum.cpu_seconds += ticks as f64 / clock_ticks_per_second() as f64;
             let statm = read("statm")?;
-            let (resident, file_backed) = (numeric_field(&statm, 1), numeric_field(&statm, 2));
+            let resident = numeric_field(&statm, 1);
+            let file_backed = numeric_field(&statm, 2);
             sum.resident_bytes += resident * page_size() as u64;
             sum.anonymous_bytes += resident.saturating_sub(file_backed) * page_size() as u64;
         }
@@ -81,7 +82,8 @@ impl MachineTime {
 
     /// Returns a paragraph that says how much CPU time was stolen since `start`.
     pub(crate) fn report_since(self, start: Self) -> String {
-        let (busy, stolen) = (self.busy - start.busy, self.stolen.saturating_sub(start.stolen));
+        let busy = self.busy - start.busy;
+        let stolen = self.stolen.saturating_sub(start.stolen);
         let percent = 100 * stolen / (busy + stolen).max(1);
         format!("\nThe host withheld {percent} % of the CPU time that this machine asked for.\n")
     }
@@ -253,7 +255,8 @@ mod tests {
     fn this_process_has_resident_memory_and_growing_cpu_time() {
         // Other tests use CPU time too, so the precisely measured interval must enclose the one
         // measured in ticks.
-        let (own_before, before) = (own_cpu(), own());
+        let own_before = own_cpu();
+        let before = own();
         assert!(before.resident_bytes > 100_000, "{before:?}");
         assert!(before.anonymous_bytes <= before.resident_bytes, "{before:?}");
         let mut sum = 0_u64;

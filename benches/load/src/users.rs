@@ -36,13 +36,15 @@ pub(crate) fn enable(pool: &mut Pool) -> Result<User, BenchError> {
     let role = CLIENT.0.to_owned();
     call(pool, ROLE_ADD, &AuthRoleAddRequest { name: role.clone() })?;
     for prefix in [PREFIX, WATCHED_PREFIX] {
-        let (key, range_end) = (prefix.into(), prefix_end(prefix).into());
+        let key = prefix.into();
+        let range_end = prefix_end(prefix).into();
         let perm = Some(Permission { perm_type: Type::Readwrite.into(), key, range_end });
         call(pool, GRANT_PERMISSION, &AuthRoleGrantPermissionRequest { name: role.clone(), perm })?;
     }
     for User(name) in [ROOT, CLIENT] {
         let name = || name.to_owned();
-        let (user, password) = (name(), name());
+        let user = name();
+        let password = name();
         let add = AuthUserAddRequest { name: user, password, ..AuthUserAddRequest::default() };
         call(pool, USER_ADD, &add)?;
         // Each user gets the role of the same name. The `root` role need not be created first.

@@ -185,11 +185,12 @@ fn duration_help() -> String {
 /// Runs the plan against each server. A failure aborts only the current stage.
 pub(crate) fn compare(contenders: &[Contender], plan: &Plan, directory: Option<PathBuf>) -> Runner {
     let mut runner = Runner::new(Report::new(names(contenders), &plan.settings()));
-    (runner.output_dir, runner.estimated_total) =
-        (directory, Some(plan.estimate(contenders.len())));
+    runner.output_dir = directory;
+    runner.estimated_total = Some(plan.estimate(contenders.len()));
     let with_sizes = |&setting| plan.members.iter().map(move |&members| (setting, members));
     for (setting, members) in plan.settings.iter().flat_map(with_sizes) {
-        (runner.members, runner.suffix) = (Some(members), setting.suffix());
+        runner.members = Some(members);
+        runner.suffix = setting.suffix();
         for trials in plan.stages() {
             let stage = trials[0].stage();
             runner.run_rounds(
@@ -238,7 +239,8 @@ impl StageRun<'_> {
         if trials.contains(&Trial::Idle) {
             self.measure_idle()?;
         }
-        let (stage, Plan { keys, keys_max, .. }) = (trials[0].stage(), self.plan);
+        let stage = trials[0].stage();
+        let Plan { keys, keys_max, .. } = self.plan;
         let versions = if stage == Stage::Maintenance { VERSIONS_PER_KEY } else { 1 };
         for _ in 0..versions {
             self.fill(0, *keys)?;
@@ -411,7 +413,8 @@ impl StageRun<'_> {
             add_metric(self.runner, &load, "seconds", phase.operation_time.as_secs_f64());
             marks.push((operation, phase.began.as_secs_f64()));
         }
-        let (case, server) = (self.runner.case(&load), self.runner.server);
+        let case = self.runner.case(&load);
+        let server = self.runner.server;
         let longest_ms = results.timeline.iter().map(|time| time.as_secs_f64() * 1e3).collect();
         self.runner.report.timelines.push(LatencyTimeline { case, server, longest_ms, marks });
         Ok(())
@@ -423,7 +426,8 @@ impl StageRun<'_> {
         if self.plan.has(Trial::Million) {
             let resident = self.add_memory(&name)?;
             self.add_growth(&name, "resident ÷ that with few keys", resident);
-            let (mut files, mut engines) = (0, 0);
+            let mut files = 0;
+            let mut engines = 0;
             for member in &self.cluster.members {
                 files += directory_bytes(&member.data_dir)?;
                 engines += engine_bytes(&member.data_dir.join("member"))?;
@@ -505,7 +509,8 @@ impl StageRun<'_> {
         if to == self.plan.keys_max {
             let after = disk_written(self.cluster.path())?;
             let LoadOutcome { servers, measured, .. } = outcome;
-            let (name, keys) = (format!("fill up to {to} keys"), (to - from) as f64);
+            let name = format!("fill up to {to} keys");
+            let keys = (to - from) as f64;
             add_metric(self.runner, &name, "per second", keys / measured.as_secs_f64());
             let cpu = servers.cpu_seconds * 1_000.0 / keys;
             add_metric(self.runner, &name, "CPU s per 1,000", cpu);

@@ -37,7 +37,8 @@ pub(crate) fn prefix_end(prefix: &str) -> Vec<u8> {
 /// Builds a request to watch all keys with this prefix. A start revision of 0 means the next
 /// revision.
 pub(crate) fn prefix_watch(prefix: &str, start_revision: i64) -> WatchCreateRequest {
-    let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix).into());
+    let key = prefix.to_owned().into();
+    let range_end = prefix_end(prefix).into();
     WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() }
 }
 
@@ -86,7 +87,8 @@ pub(crate) fn watch(
     watch.create(pool)?;
     let window_start = Instant::now() + params.warmup;
     let end = window_start + params.measured;
-    (watch.window_start, watch.window_end) = (window_start, end);
+    watch.window_start = window_start;
+    watch.window_end = end;
     watch.pace = params.per_second.map(|rate| Pace::new(Instant::now(), rate));
     watch.write_until(pool, window_start)?;
     let meter = UsageMeter::start(pids)?;

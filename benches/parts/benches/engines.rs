@@ -31,7 +31,8 @@ fn write(engine: &dyn Backend, puts: &[Put]) {
 
 /// Scans one page starting at the key `from`, and returns the total size of its values.
 fn scan_page(engine: &dyn Backend, from: &[u8]) -> usize {
-    let (mut seen, mut bytes) = (0, 0);
+    let mut seen = 0;
+    let mut bytes = 0;
     let bounds = (Bound::Included(from), Bound::Unbounded);
     let visit = &mut |_: &[u8], value: &[u8]| {
         seen += 1;

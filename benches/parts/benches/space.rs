@@ -71,7 +71,8 @@ struct KeyspaceLoad<'a> {
 
 impl<'a> KeyspaceLoad<'a> {
     fn new(engine: &'a dyn Backend) -> Self {
-        let (rng, heads) = (Rng::with_seed(1), Vec::new());
+        let rng = Rng::with_seed(1);
+        let heads = Vec::new();
         let superseded = VecDeque::new();
         let mut this = Self { engine, rng, heads, revision: 0, superseded, versions: 0 };
         for number in 0..KEYS {
@@ -121,8 +122,11 @@ impl<'a> KeyspaceLoad<'a> {
 
     /// Runs the workload, and returns the sampled ratios of disk usage to live data size.
     fn run(mut self, time: Duration) -> Vec<f64> {
-        let (start, mut puts, mut ratios) = (Instant::now(), 0, Vec::new());
-        let (mut next, mut next_compact_revision) = (COMPACTION_INTERVAL, self.revision);
+        let start = Instant::now();
+        let mut puts = 0;
+        let mut ratios = Vec::new();
+        let mut next = COMPACTION_INTERVAL;
+        let mut next_compact_revision = self.revision;
         let mut compacting = None;
         while start.elapsed() < time {
             let due = start.elapsed().as_millis() as u64 * PUTS_PER_SECOND / 1000;

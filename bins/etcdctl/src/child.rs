@@ -100,7 +100,8 @@ async fn wait(mut child: Child, stop: impl Future<Output = ()>) -> io::Result<Ex
 /// command that it is running. They have no process group of their own, which would cut them off
 /// from the terminal, and from a supervisor that signals the group of `etcdctl`.
 fn terminate_tree(root: Pid) {
-    let (mut others, mut pending) = (processes_with_parents(), vec![root]);
+    let mut others = processes_with_parents();
+    let mut pending = vec![root];
     while let Some(pid) = pending.pop() {
         match kill_process(pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => {}

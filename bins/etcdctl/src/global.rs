@@ -288,7 +288,8 @@ fn apply_env_vars(
 /// Formats a log line about an environment variable as etcd's `etcdctl` does, without the timestamp
 /// and source location.
 fn env_log_line(level: &str, message: &str, variable: &str) -> String {
-    let (message, variable) = (quote(message.as_bytes()), quote(variable.as_bytes()));
+    let message = quote(message.as_bytes());
+    let variable = quote(variable.as_bytes());
     format!("{{\"level\":\"{level}\",\"msg\":{message},\"environment-variable\":{variable}}}")
 }
 

@@ -57,8 +57,8 @@ impl OfflineSource {
             Some(format!("{flag_prefix}{name}"))
                 .filter(|name| flags.has(name) && flags.is_set(name))
         };
-        let ([snapshot, directory, endpoints, domain], wal_flag) =
-            (SOURCE_FLAGS.map(flag_if_set), flag_if_set("wal-dir"));
+        let [snapshot, directory, endpoints, domain] = SOURCE_FLAGS.map(flag_if_set);
+        let wal_flag = flag_if_set("wal-dir");
         if let (Some(wal_flag), None) = (&wal_flag, &directory) {
             return Err(CliFailure::bad_arguments(format!(
                 "--{wal_flag} needs --{flag_prefix}data-dir"
@@ -86,7 +86,8 @@ impl OfflineSource {
             }
             path => Ok(PathBuf::from(path)),
         };
-        let (path, wal_dir) = (path_of(flag)?, wal_flag.map(path_of).transpose()?);
+        let path = path_of(flag)?;
+        let wal_dir = wal_flag.map(path_of).transpose()?;
         let identity_file = Some(IDENTITY.name.to_owned()).filter(|name| flags.is_set(name));
         let identity_file = identity_file.map(path_of).transpose()?;
         Ok(Some(if is_snapshot {

@@ -39,7 +39,8 @@ pub(crate) fn run(arguments: &[Vec<u8>]) -> ExitCode {
 /// a valid v2 command.
 pub(crate) fn probe_support(arguments: &[Vec<u8>], timeout: Duration) -> Option<V2Support> {
     let global = V2Args::new(ROOT.flags, flag_placement(&ROOT), arguments).ok()?;
-    let (mut command, mut flags) = (&ROOT, global.clone());
+    let mut command = &ROOT;
+    let mut flags = global.clone();
     while let V2Action::Subcommands(commands) = command.action {
         let (name, rest) = flags.arguments.split_first()?;
         command = commands.iter().find(|command| command.name.as_bytes() == name)?;
@@ -55,7 +56,9 @@ fn dispatch(arguments: &[Vec<u8>]) -> Result<(), V2Failure> {
     if global.is_on("version") {
         return print(format!("etcdctl version: {ETCD_VERSION}\nAPI version: 2\n"));
     }
-    let (mut command, mut path, mut flags) = (&ROOT, ROOT.name.to_owned(), global.clone());
+    let mut command = &ROOT;
+    let mut path = ROOT.name.to_owned();
+    let mut flags = global.clone();
     let mut wants_help = false;
     loop {
         let commands = match command.action {

@@ -74,7 +74,8 @@ async fn retain_valid(
         "srv-server" = domain_name, "endpoints" = ?endpoints,
         "validating discovered SRV endpoints"
     );
-    let (mut valid, mut errors) = (Vec::new(), Vec::new());
+    let mut valid = Vec::new();
+    let mut errors = Vec::new();
     for record in records {
         match validate(&record.url, connector).await {
             Ok(()) => valid.push(record),

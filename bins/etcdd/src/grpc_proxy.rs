@@ -125,7 +125,8 @@ async fn client_options(flags: &ParsedArgs) -> Result<client::Options, String> {
 
 /// Builds the TLS settings for the proxy's listener. Returns `None` if it serves plaintext.
 fn listen_tls(flags: &ParsedArgs) -> Result<Option<Settings>, String> {
-    let (min, max) = (flags.string("tls-min-version"), flags.string("tls-max-version"));
+    let min = flags.string("tls-min-version");
+    let max = flags.string("tls-max-version");
     Protocol::of(min, "", &[]).map_err(|error| format!("tls-min-version is invalid: {error}"))?;
     Protocol::of("", max, &[]).map_err(|error| format!("tls-max-version is invalid: {error}"))?;
     let protocol = Protocol::of(min, max, flags.strings("listen-cipher-suites"));

@@ -58,7 +58,8 @@ pub(crate) fn convert(args: &ParsedArgs) -> Result<(), CliFailure> {
         raft_log: flag("raft-log").map(str::to_owned),
     };
     // `Parts` lists the storage engines and Raft logs that this binary supports.
-    let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+    let components = Parts::compiled_in();
+    let on_progress = &mut progress_printer();
     let converted = match args.string("to") {
         "etcdd" => {
             let converted =

@@ -97,7 +97,8 @@ pub(crate) static HASH_FLAGS: [Flag; 1] =
 
 pub(crate) fn save(args: &ParsedArgs) -> Result<(), CliFailure> {
     let save = save_arguments(args, "save")?;
-    let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+    let components = Parts::compiled_in();
+    let on_progress = &mut progress_printer();
     let saved =
         retry_while_locked(args, || save.run(&components, on_progress)).map_err(
             |error| match error {
@@ -117,7 +118,8 @@ pub(crate) fn save(args: &ParsedArgs) -> Result<(), CliFailure> {
 /// missing.
 pub(crate) fn salvage(args: &ParsedArgs) -> Result<(), CliFailure> {
     let save = save_arguments(args, "salvage")?;
-    let (components, on_progress) = (Parts::compiled_in(), &mut progress_printer());
+    let components = Parts::compiled_in();
+    let on_progress = &mut progress_printer();
     let salvaged = retry_while_locked(args, || save.salvage(&components, on_progress))
         .map_err(save_failure)?;
     let SalvageReport { revision, index, replayed, committed, engine_damage, log_damage, .. } =

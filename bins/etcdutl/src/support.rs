@@ -61,7 +61,8 @@ pub(crate) fn retry_while_locked<T>(
     args: &ParsedArgs,
     mut attempt: impl FnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (timeout, started) = (args.duration("timeout"), Instant::now());
+    let timeout = args.duration("timeout");
+    let started = Instant::now();
     loop {
         match attempt() {
             Err(Error::InUse(_)) if timeout.is_zero() || started.elapsed() < timeout => {
@@ -95,6 +96,7 @@ pub(crate) fn log(message: &str, fields: &[(&str, &str)]) {
 pub(crate) fn log_values(message: &str, fields: &[(&str, Value)]) {
     let field = |(name, value): &(&str, Value)| format!("\"{name}\": {value}");
     let fields = fields.iter().map(field).collect::<Vec<_>>().join(", ");
-    let (now, caller) = (go::log_time(jiff::Timestamp::now(), 0), std::panic::Location::caller());
+    let now = go::log_time(jiff::Timestamp::now(), 0);
+    let caller = std::panic::Location::caller();
     eprintln!("{now}\tinfo\t{}:{}\t{message}\t{{{fields}}}", caller.file(), caller.line());
 }

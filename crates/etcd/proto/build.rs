@@ -127,7 +127,8 @@ fn method_enum_source(
     table_name: &str,
     files: &[&FileDescriptorProto],
 ) -> Result<String, Box<dyn Error>> {
-    let (mut names, mut paths) = (String::new(), String::new());
+    let mut names = String::new();
+    let mut paths = String::new();
     for file in files {
         for service in &file.service {
             // `KV` becomes `Kv` in variant names.

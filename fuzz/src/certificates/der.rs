@@ -60,7 +60,8 @@ pub(super) fn mutate(random: &mut Rng, bytes: &[u8]) -> Vec<u8> {
     let chosen =
         candidates[usize::from(found[candidates[1]].1.len() > found[candidates[0]].1.len())];
     let mut written: Vec<_> = found.iter().map(|(tag, content)| element(*tag, content)).collect();
-    let ((tag, content), whole) = (found[chosen], &written[chosen]);
+    let (tag, content) = found[chosen];
+    let whole = &written[chosen];
     written[chosen] = match (random.u8(..40), content) {
         (0, _) => Vec::new(),
         (1, _) => whole.repeat(2),

@@ -18,7 +18,8 @@ fn iterations(env_var: &str, default: u64) -> u64 {
 fn seeds_and_their_mutations_pass_all_checks() {
     let mut failures = Vec::new();
     for target in TARGETS {
-        let (name, seeds) = (target.name, target.seeds());
+        let name = target.name;
+        let seeds = target.seeds();
         let mut accepts = |input: &[u8]| {
             panic::catch_unwind(|| target.check(input)).unwrap_or_else(|_| {
                 failures.push(format!("{name}: b\"{}\"", input.escape_ascii()));
@@ -28,7 +29,8 @@ fn seeds_and_their_mutations_pass_all_checks() {
         let valid = seeds.iter().filter(|seed| accepts(seed)).count();
         let mut rejected = 0;
         for (number, seed) in (0..iterations("ETCDD_MUTATIONS", 500)).zip(seeds.iter().cycle()) {
-            let (mut random, mut input) = (Rng::with_seed(number), seed.clone());
+            let mut random = Rng::with_seed(number);
+            let mut input = seed.clone();
             for _ in 0..random.u8(1..4) {
                 mutate(&mut random, &mut input);
             }

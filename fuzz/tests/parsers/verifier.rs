@@ -22,7 +22,8 @@ fn no_chain_is_accepted_that_go_rejects() {
     let mut go = go.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut requests = go.stdin.take().unwrap();
     let mut responses = BufReader::new(go.stdout.take().unwrap()).lines();
-    let (count, mut accepted) = (iterations("ETCDD_CHAINS", 3000), 0);
+    let count = iterations("ETCDD_CHAINS", 3000);
+    let mut accepted = 0;
     let [mut laxer, mut stricter] = [(); 2].map(|()| BTreeMap::<String, Vec<u64>>::new());
     for seed in (0..count - 1).chain([RARE_SEED]) {
         let chain = Chain::sign(&chain(&mut Rng::with_seed(seed)));
@@ -57,7 +58,8 @@ fn no_chain_is_accepted_that_go_rejects() {
 
 fn encode_request(chain: &Chain) -> String {
     let encode = |all: &[Vec<u8>]| all.iter().map(|der| STANDARD.encode(der)).collect::<Vec<_>>();
-    let (sent, trusted) = (encode(&chain.presented), encode(&chain.trusted));
+    let sent = encode(&chain.presented);
+    let trusted = encode(&chain.trusted);
     json!({ "host": chain.host, "sent": sent, "trusted": trusted, "now": NOW.as_secs() })
         .to_string()
 }

@@ -34,7 +34,8 @@ impl Counter {
     pub fn open(engine: Arc<dyn Backend>, published: Arc<AtomicI64>) -> Result<Self, Fault> {
         // A previous process may have exited between a write and its sync.
         engine.sync()?;
-        let (mut sum, mut position) = (0, AppliedPosition::default());
+        let mut sum = 0;
+        let mut position = AppliedPosition::default();
         if let Some(mut record) = engine.view().get(TABLE, KEY)? {
             let short = || Fault::Corrupt { file: TABLE.name.into(), what: "no sum".into() };
             sum = record.try_get_i64().map_err(|_| short())?;

@@ -182,7 +182,8 @@ impl Copied {
             let table = named(*id);
             let all = (Bound::Unbounded, Bound::Unbounded);
             view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
-                let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+                let key = Bytes::copy_from_slice(key);
+                let value = Bytes::copy_from_slice(value);
                 records.push((table, key, value));
                 Step::Next
             })?;

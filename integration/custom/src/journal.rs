@@ -105,7 +105,8 @@ impl Journal {
         let content = fs::read(&path).map_err(trouble("reading", &path))?;
         let (records, written) = records(&path, content.into(), synced)?;
         file.set_len(written).map_err(trouble("cutting", &path))?;
-        let (directory, file) = (directory.to_path_buf(), Arc::new(file));
+        let directory = directory.to_path_buf();
+        let file = Arc::new(file);
         let mut this = Self { directory, number, file, written, pending: Vec::new(), _lock: lock };
         this.remove_leftovers()?;
         if written != synced {
@@ -149,7 +150,8 @@ impl Journal {
             .write(true)
             .open(&path)
             .map_err(trouble("creating", &path))?;
-        let (mut bytes, mut pending) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut pending = Vec::new();
         loop {
             let record = records()?;
             if let Some(record) = &record {
@@ -168,7 +170,9 @@ impl Journal {
         let written = Written { number, file: Arc::new(file), bytes };
         written.sync(&self.directory)?;
         let old = journal(&self.directory, self.number);
-        (self.number, self.file, self.written) = (number, written.file, bytes);
+        self.number = number;
+        self.file = written.file;
+        self.written = bytes;
         self.pending.clear();
         fs::remove_file(&old).map_err(trouble("removing", &old))?;
         Ok(())
@@ -236,7 +240,8 @@ fn holds_something(directory: &Path) -> Result<bool, Trouble> {
 }
 
 fn write_mark(directory: &Path, number: u64, synced: u64) -> Result<(), Trouble> {
-    let (path, making) = (directory.join(MARK), directory.join(MAKING));
+    let path = directory.join(MARK);
+    let making = directory.join(MAKING);
     let mut bytes = Vec::with_capacity(MARK_BYTES);
     bytes.put_u64(number);
     bytes.put_u64(synced);
@@ -278,7 +283,8 @@ fn put_record(into: &mut Vec<u8>, record: &[u8]) {
 /// Parses the valid records of a journal. Returns them with the offset after the last one.
 fn records(path: &Path, mut content: Bytes, synced: u64) -> Result<(Vec<Bytes>, u64), Trouble> {
     let length = content.len() as u64;
-    let (mut records, mut at) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut at = 0;
     while let Some(record) = next(&mut content) {
         at = length - content.len() as u64;
         records.push(record);
@@ -295,7 +301,8 @@ fn next(content: &mut Bytes) -> Option<Bytes> {
     if rest.len() < HEAD_BYTES {
         return None;
     }
-    let (length, sum) = (rest.get_u32(), rest.get_u32());
+    let length = rest.get_u32();
+    let sum = rest.get_u32();
     // Empty records are not allowed, because a sequence of zeros would be a valid empty record.
     let is_whole = length > 0 && length as usize <= rest.len();
     let record = is_whole.then(|| rest.split_to(length as usize))?;

@@ -270,8 +270,10 @@ fn conf_state(bytes: &mut Bytes) -> Option<ConfState> {
         let count = bytes.try_get_u32().ok()?;
         (0..count).map(|_| bytes.try_get_u64().ok().map(NodeId)).collect::<Option<Vec<_>>>()
     };
-    let (voters, learners) = (members()?, members()?);
-    let (voters_outgoing, learners_next) = (members()?, members()?);
+    let voters = members()?;
+    let learners = members()?;
+    let voters_outgoing = members()?;
+    let learners_next = members()?;
     let auto_leave = bytes.try_get_u8().ok()? != 0;
     Some(ConfState { voters, learners, voters_outgoing, learners_next, auto_leave })
 }

@@ -52,7 +52,8 @@ impl WatchHistory {
         let known = self.last_revision();
         for event in events {
             let record = Record::from(event.kv.unwrap_or_default());
-            let (revision, last) = (record.mod_revision, self.last_revision());
+            let revision = record.mod_revision;
+            let last = self.last_revision();
             if revision != last + 1 && (revision != last || revision == known) {
                 return Err(format!("an event of revision {revision} follows revision {last}"));
             }

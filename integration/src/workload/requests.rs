@@ -153,7 +153,8 @@ pub(super) fn keys(
     client: &mut Client,
     revision: i64,
 ) -> Result<BTreeMap<String, (i64, String)>, RequestError> {
-    let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
+    let key = PREFIX.into();
+    let range_end = PREFIX_END.into();
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
     let response = client.call(|channel| async { KvClient::new(channel).range(request).await })?;
     let records = response.kvs.into_iter().map(Record::from);
@@ -225,7 +226,8 @@ async fn receive_events(
     let read = RangeRequest { key: PREFIX.into(), ..RangeRequest::default() };
     KvClient::new(channel.clone()).range(read).await?;
     let start_revision = history.lock().last_revision() + 1;
-    let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
+    let key = PREFIX.into();
+    let range_end = PREFIX_END.into();
     let create = WatchCreateRequest {
         key,
         range_end,

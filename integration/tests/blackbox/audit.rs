@@ -265,8 +265,8 @@ fn a_blocked_or_full_output_drops_and_counts_records() {
             assert!(String::from_utf8_lossy(&report.stdout).contains("has gaps"), "{report:?}");
             cluster
         });
-    let (mut lines, mut accounted) =
-        (BufReader::new(File::open(pipe).expect("it exists")).lines(), 0);
+    let mut lines = BufReader::new(File::open(pipe).expect("it exists")).lines();
+    let mut accounted = 0;
     while accounted < FLOOD_TXNS {
         let line = lines.next().expect("the pipe is open").expect("it is readable");
         accounted += calls_in(&line);

@@ -40,7 +40,8 @@ impl BackupFixture {
 
     fn with_cluster(cluster: Cluster) -> Self {
         fs::create_dir(cluster.path().join("tmp")).expect("created");
-        let (ctl, etcdutl) = (cluster.own_etcdctl(), Server::under_test().sibling("etcdutl"));
+        let ctl = cluster.own_etcdctl();
+        let etcdutl = Server::under_test().sibling("etcdutl");
         Self { cluster, ctl, etcdutl, target: "backups".into(), env: Vec::new() }
     }
 
@@ -75,8 +76,8 @@ impl BackupFixture {
     /// Builds an `etcdctl backup` subcommand. The target is inserted after the first word of
     /// `line`.
     fn command(&self, line: &str) -> Command {
-        let (mut command, mut words) =
-            (self.isolated_command(self.ctl.path.clone()), line.split_whitespace());
+        let mut command = self.isolated_command(self.ctl.path.clone());
+        let mut words = line.split_whitespace();
         command.arg("backup").args(words.next()).arg(&self.target).args(words).arg("-wjson");
         command.args(&self.ctl.flags);
         command
@@ -170,7 +171,8 @@ fn check_point_in_time_restores(mut fixture: BackupFixture, after_compaction: &s
     fixture.ctl.run_with_input(&["txn"], "\nput z 1\ndel a c\nput d \"\"\n\n\n");
     let between_backups = fixture.state();
     fixture.run("put a 3; del z");
-    let (second, at_second) = (fixture.save("changes"), fixture.state());
+    let second = fixture.save("changes");
+    let at_second = fixture.state();
     fixture.compact();
     fixture.save("changes");
     fixture.verify("");
@@ -228,7 +230,8 @@ fn large_changes_are_received_in_fragments() {
 
 #[test]
 fn backups_and_single_keep_alives_pass_through_etcds_proxy() {
-    let (mut fixture, etcd) = (BackupFixture::start(), Server::at(Tools::installed().etcd_3_7()));
+    let mut fixture = BackupFixture::start();
+    let etcd = Server::at(Tools::installed().etcd_3_7());
     let proxy = Relay::proxy(&etcd, &fixture.cluster.endpoints(), &[]);
     fixture.ctl.endpoints = vec![proxy.url.clone()];
     let granted = fixture.run("lease grant 600; put a 1");
@@ -304,7 +307,8 @@ fn every_restored_key_has_its_lease() {
     };
     let old = lease("1000");
     fixture.save("first");
-    let (new, brief) = (lease("2000"), lease("3000"));
+    let new = lease("2000");
+    let brief = lease("3000");
     fixture.run(&format!("lease revoke {old}; lease revoke {brief}"));
     fixture.save("changes");
 

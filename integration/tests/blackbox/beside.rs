@@ -56,7 +56,8 @@ fn names_that_are_not_utf_8_change_nothing() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &["--bcrypt-cost=4"]);
     let mut etcdctl = first_etcdctl(&cluster);
     run_all(&etcdctl, "user add root:root; auth enable");
-    (cluster.user, etcdctl.flags) = (Some(User("root")), vec!["--user=root:root".to_owned()]);
+    cluster.user = Some(User("root"));
+    etcdctl.flags = vec!["--user=root:root".to_owned()];
     let mut anonymous = cluster.members[0].client();
     let mut send_all = || {
         for method in ["UserGet", "UserDelete", "UserAdd", "RoleGet", "RoleAdd", "RoleDelete"] {
@@ -83,7 +84,8 @@ fn members_that_cannot_apply_an_entry_keep_voting_and_explain_how_to_replace_the
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
     migrate_members(&mut cluster, &[1, 2]);
     cluster.make_leader(1);
-    let (etcdctl, etcd) = (first_etcdctl(&cluster), cluster.members[0].server().clone());
+    let etcdctl = first_etcdctl(&cluster);
+    let etcd = cluster.members[0].server().clone();
     let watching = etcdctl.to(&cluster.endpoints()[1..2]).spawn(&["watch", "--prefix", ""]);
     eventually(WAIT_MAX, "an event", || {
         put(&cluster.members[0], "early");
@@ -259,7 +261,8 @@ fn a_diverged_minority_goes_out_of_service_instead_of_stopping_the_cluster() {
     let mut cluster = Cluster::start_genuine("3.5.1", 3, &["--bcrypt-cost=4"]);
     let mut etcdctl = first_etcdctl(&cluster);
     run_all(&etcdctl, "user add root:root; user add u:u; auth enable");
-    (cluster.user, etcdctl.flags) = (Some(User("root")), vec!["--user=root:root".to_owned()]);
+    cluster.user = Some(User("root"));
+    etcdctl.flags = vec!["--user=root:root".to_owned()];
     etcdctl.run(&["put", "stored", ""]);
     cluster.members[2].add_flag("--unsafe-allow-outdated-etcd".to_owned());
     migrate_members(&mut cluster, &[2]);
@@ -328,7 +331,8 @@ fn migrate_check_reports_data_that_etcdd_would_reject() {
     let file = cluster.path().join("snapshot.db");
     etcdctl.run(&["snapshot", "save", file.to_str().expect("the path is text")]);
     let mut bumped = Cluster::prepare(cluster.members[0].server(), 1, &[]);
-    let (member, listing) = (&bumped.members[0], bumped.initial_cluster());
+    let member = &bumped.members[0];
+    let listing = bumped.initial_cluster();
     let mut restore = member.restore_command(&member.server().sibling("etcdutl"), &file, &listing);
     integration::succeed(restore.args(["--bump-revision=1000", "--mark-compacted"]));
     bumped.start_all();

@@ -174,7 +174,8 @@ impl CertificateDir {
     /// Creates `<name>.pem` and its key with `openssl req -x509`. By default this makes a
     /// self-signed CA.
     fn self_sign(&self, name: &str, subject: &str, flags: &[&str]) {
-        let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
+        let key = format!("{name}-key.pem");
+        let out = format!("{name}.pem");
         let usual = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"];
         let named = ["-subj", subject, "-keyout", &key, "-out", &out];
         self.openssl(&[&usual[..], &named, flags].concat());
@@ -182,7 +183,8 @@ impl CertificateDir {
 
     /// Creates `<name>.pem` and its key, signed by the CA.
     fn certify(&self, name: &str, case: &CertificateCase) {
-        let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
+        let key = format!("{name}-key.pem");
+        let out = format!("{name}.pem");
         let (algorithm, options) = case.key.split_first().expect("a key has an algorithm");
         let mut generate = vec!["genpkey", "-algorithm", algorithm, "-out", &key];
         generate.extend(options.iter().flat_map(|option| ["-pkeyopt", *option]));
@@ -321,7 +323,8 @@ fn one_self_signed_certificate_works_for_all_members_and_clients() {
 fn cipher_suites_that_only_etcd_supports_are_ignored() {
     let files = CertificateDir::new();
     files.certify("client", &DEFAULT_CASE);
-    let (cbc, gcm) = ("TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256");
+    let cbc = "TLS_RSA_WITH_AES_128_CBC_SHA";
+    let gcm = "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     let flags = [&*format!("--cipher-suites={cbc},{gcm}"), "--tls-max-version=TLS1.2"];
     for server in servers() {
         let mut cluster = start(&server, &files, &flags);

@@ -46,7 +46,9 @@ fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
     for limit in limits.split(',').map(|limit| limit.parse().expect("a limit is a number")) {
         let mut etcd = LimitedMember::start(&Server::at(Tools::installed().etcd_3_7()), limit);
         let mut ours = LimitedMember::start(Server::under_test(), limit);
-        let (mut stored, mut compared, mut refused) = (0, 0, Vec::new());
+        let mut stored = 0;
+        let mut compared = 0;
+        let mut refused = Vec::new();
         for keys in KEYS_PER_MIB.map(|keys| keys * etcd.limit_mib).into_iter().take(steps) {
             let write = |url: &str| put_keys(&mut client(url), stored..keys);
             if !etcd.can_serve(write) {
@@ -54,8 +56,10 @@ fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
             }
             write(&ours.member().client_url).expect("etcd has stored them");
             for (name, call) in CALLS {
-                let (etcd_served, result) = (etcd.can_serve(call), call(&ours.member().client_url));
-                let (limit, peak) = (ours.limit_mib, peak_bytes(ours.member()) >> 20);
+                let etcd_served = etcd.can_serve(call);
+                let result = call(&ours.member().client_url);
+                let limit = ours.limit_mib;
+                let peak = peak_bytes(ours.member()) >> 20;
                 println!(
                     "{limit} MiB, {keys} keys, {name}: etcd {etcd_served}; {result:?}, {peak} MiB"
                 );
@@ -86,7 +90,8 @@ impl LimitedMember {
         let mut cluster = Cluster::prepare(server, 1, &["--unsafe-no-fsync"]);
         // Files in a tmpfs would count as memory.
         let disk = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
-        let (member, is_ours) = (&mut cluster.members[0], server.path == Server::under_test().path);
+        let member = &mut cluster.members[0];
+        let is_ours = server.path == Server::under_test().path;
         member.data_dir = disk.path().join("data");
         let name = format!("etcdd-test-{}-{is_ours}", process::id());
         let cgroup = Cgroup::new(&name, limit_mib);
@@ -122,8 +127,10 @@ fn client(url: &str) -> Client {
 
 fn range(order: SortOrder) -> RangeRequest {
     let target = if order == SortOrder::None { SortTarget::Key } else { SortTarget::Mod };
-    let (sort_order, sort_target) = (order.into(), target.into());
-    let (key, range_end) = ("k".into(), "l".into());
+    let sort_order = order.into();
+    let sort_target = target.into();
+    let key = "k".into();
+    let range_end = "l".into();
     RangeRequest { key, range_end, sort_order, sort_target, ..RangeRequest::default() }
 }
 

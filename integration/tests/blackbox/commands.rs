@@ -17,7 +17,8 @@ fn etcdctl_and_etcdutl_have_all_upstream_commands_and_flags() {
     for (name, expected) in [("etcdctl", (52, 92)), ("etcdutl", (8, 31))] {
         let upstream = Tools::installed().etcdctl("3.7").with_file_name(name);
         let ours = Server::under_test().sibling(name);
-        let (leaves, our_leaves) = (help::leaf_commands(&upstream), help::leaf_commands(&ours));
+        let leaves = help::leaf_commands(&upstream);
+        let our_leaves = help::leaf_commands(&ours);
         let our_shared = help::flags(&ours, "options");
         let mut pages = Vec::from_iter(leaves.iter().map(|leaf| format!("{leaf} --help")));
         pages.extend(leaves.get("options").cloned());

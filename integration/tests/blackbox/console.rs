@@ -65,13 +65,16 @@ impl ConsoleClient {
 
     fn send(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         let lines = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"));
-        let (host, lines, length) = (&self.host, lines.collect::<Vec<_>>().concat(), body.len());
+        let host = &self.host;
+        let lines = lines.collect::<Vec<_>>().concat();
+        let length = body.len();
         // With HTTP/1.0, the response body is not chunked.
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: {host}\r\n{lines}\
              Content-Length: {length}\r\n\r\n{body}"
         );
-        let (mut stream, mut response) = (connect(&self.url), Vec::new());
+        let mut stream = connect(&self.url);
+        let mut response = Vec::new();
         stream.write_all(request.as_bytes()).expect("the request is sent");
         stream.read_to_end(&mut response).expect("the answer arrives");
         let end = response.windows(4).position(|four| four == b"\r\n\r\n").expect("it has a head");
@@ -234,7 +237,8 @@ fn a_user_with_access_to_one_prefix_sees_only_that_prefix() {
     let cluster = Cluster::start_with(1, &[ENABLE]);
     fill(&cluster.own_etcdctl());
     let root = add_users(&cluster);
-    let (client, nothing) = (ConsoleClient::new(&cluster.members[0].client_url), json!({}));
+    let client = ConsoleClient::new(&cluster.members[0].client_url);
+    let nothing = json!({});
     assert_eq!(client.call("info", &nothing)["needs_login"], true);
     assert_eq!(client.with("Authorization", "old.1").call("info", &nothing)["needs_login"], true);
     for name in ["tree", "usage", "survey", "snapshot", "top", "quotas", "events"] {
@@ -261,8 +265,11 @@ fn a_user_with_access_to_one_prefix_sees_only_that_prefix() {
 #[test]
 fn a_member_queries_the_other_members_with_the_users_token() {
     let mut cluster = Cluster::start_with(3, &[ENABLE]);
-    let (own, other) = (cluster.member_id(0), cluster.member_id(1));
-    let (own, other, nothing) = (format!("{own:x}"), format!("{other:x}"), json!({}));
+    let own = cluster.member_id(0);
+    let other = cluster.member_id(1);
+    let own = format!("{own:x}");
+    let other = format!("{other:x}");
+    let nothing = json!({});
     let token = log_in(&cluster.members[0].client_url);
     let client = ConsoleClient::new(&cluster.members[0].client_url).with("Authorization", &token);
     let wait_for = |leader: &str, up: usize| {

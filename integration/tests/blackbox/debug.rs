@@ -98,7 +98,8 @@ fn pprof_reads_profiles_of_threads() {
     cluster.client().put("key", "value").expect("the interrupted threads continue");
 
     let start = entry_point(cluster.members[0].process().pid());
-    let (url, named) = (&cluster.members[0].client_url, format!(": 1\n{start:#x} _start\n"));
+    let url = &cluster.members[0].client_url;
+    let named = format!(": 1\n{start:#x} _start\n");
     wait_for_body(url, "/debug/pprof/symbol", "num_symbols: 1");
     let symbols = |list: &str| send(url, "POST", "/debug/pprof/symbol", list);
     assert!(symbols(&format!("0+x+{start:#x}+{}", usize::MAX)).ends_with(&named));

@@ -70,7 +70,8 @@ fn members_and_clients_find_a_cluster_in_srv_records() {
 #[test]
 fn secure_discovery_verifies_certificates() {
     let mut service = Cluster::prepare_secured(Server::under_test(), 1, &["--peer-auto-tls"]);
-    let (ca_issuer, ca) = (Authority::new("an authority"), service.path().join("ca.pem"));
+    let ca_issuer = Authority::new("an authority");
+    let ca = service.path().join("ca.pem");
     fs::write(&ca, ca_issuer.certificate()).expect("it can be written");
     let url = service.members[0].client_url.clone();
     let subject =

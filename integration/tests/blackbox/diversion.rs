@@ -226,7 +226,8 @@ fn clients_leave_a_partitioned_member() {
 #[test]
 fn watchers_that_have_opted_in_leave_a_member_whose_disk_stalls() {
     let (cluster, stall) = cluster_with_fault("FAULT_STALL_BY", &[]);
-    let (server, endpoints) = (Server::under_test(), cluster.endpoints());
+    let server = Server::under_test();
+    let endpoints = cluster.endpoints();
     // Both the proxy and our `etcdctl` start at their first endpoint, the member that will stall.
     let proxy = Relay::proxy(server, &endpoints, &[]);
     let clients =
@@ -355,7 +356,8 @@ fn clients_get_etcd_errors_if_diversion_is_disabled() {
 #[test]
 fn a_partitioned_read_replica_reports_no_leader() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
-    let (replica, cut) = (cluster.add(JoinMode::AsLearner), cluster.path().join("cut"));
+    let replica = cluster.add(JoinMode::AsLearner);
+    let cut = cluster.path().join("cut");
     set_faults(&mut cluster, replica, &[&format!("FAULT_CUT_BY={}", cut.display())]);
     cluster.members[replica].add_flag("--learner-serves".to_owned());
     cluster.members[replica].start();

@@ -351,7 +351,8 @@ impl CommandRound {
     }
 
     fn transactions(&self) {
-        let (a, b) = (&self.key("txn/a"), &self.key("txn/b"));
+        let a = &self.key("txn/a");
+        let b = &self.key("txn/b");
         self.run(&["put", a, "1"]);
         self.run(&["put", a, "2"]);
         let first = self.ctl.json(&["get", a])["kvs"][0]["create_revision"].to_string();
@@ -447,7 +448,8 @@ impl CommandRound {
     }
 
     fn leases(&self) {
-        let (a, b) = (&self.key("lease/a"), &self.key("lease/b"));
+        let a = &self.key("lease/a");
+        let b = &self.key("lease/b");
         let output = self.run(&["lease", "grant", "3600"]);
         let lease = output.split_whitespace().nth(1).expect("an id").to_owned();
         assert_eq!(output, format!("lease {lease} granted with TTL(3600s)\n"));

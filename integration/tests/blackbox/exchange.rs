@@ -87,7 +87,8 @@ impl Binaries {
 
     fn save(&self, cluster: &Cluster) -> String {
         let file = cluster.path().join("snapshot").display().to_string();
-        let (path, endpoints) = (self.etcdctl.clone(), cluster.endpoints()[..1].to_vec());
+        let path = self.etcdctl.clone();
+        let endpoints = cluster.endpoints()[..1].to_vec();
         Etcdctl { path, endpoints, flags: vec![AS_ROOT.to_owned()] }
             .run(&["snapshot", "save", &file]);
         file
@@ -164,7 +165,8 @@ fn check_with_bbolt(file: &Path) {
 }
 
 fn snapshot_round_trip(release: &str, seed: u64) {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of(release));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of(release);
     let mut random = seeded_rng(&theirs, seed);
     let first = theirs.start(1);
     let content = write_history(&first, &mut random);
@@ -181,7 +183,8 @@ fn snapshot_round_trip(release: &str, seed: u64) {
 }
 
 fn data_directory_round_trip(release: &str, seed: u64) {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of(release));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of(release);
     let mut random = seeded_rng(&theirs, seed);
     let mut cluster = theirs.start(3);
     let membership = |cluster: &Cluster| Session::as_root(&cluster.members[0]).membership();
@@ -207,7 +210,8 @@ fn data_directory_round_trip(release: &str, seed: u64) {
     assert_eq!(digests(&old.join("etcd-former")), before, "etcd's files have changed");
     for member in &mut cluster.members {
         let back = member.data_dir.with_extension("back");
-        let (from, to) = (flag("data-dir", &member.data_dir), flag("output-dir", &back));
+        let from = flag("data-dir", &member.data_dir);
+        let to = flag("output-dir", &back);
         ours.run(&["convert", "--to", "etcd", &from, &to]);
         check_with_bbolt(&back.join("member/snap/db"));
         member.data_dir = back;
@@ -238,7 +242,8 @@ fn digests(directory: &Path) -> BTreeMap<PathBuf, u64> {
             all.extend(digests(&path).into_iter().map(|(below, sum)| (name.join(below), sum)));
         } else {
             // Skip zero pages: a WAL segment is mostly zeros, and hashing is slow in test builds.
-            let (content, mut hasher) = (fs::read(&path).expect("it opens"), DefaultHasher::new());
+            let content = fs::read(&path).expect("it opens");
+            let mut hasher = DefaultHasher::new();
             content
                 .chunks(4096)
                 .filter(|page| *page != [0; 4096])

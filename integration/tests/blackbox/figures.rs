@@ -111,7 +111,8 @@ fn put(key: &'static str, length: usize) -> PutRequest {
 /// Reads the initial hash, quota, revisions and key version of a new cluster.
 async fn first_numbers(channel: &Channel) -> Vec<Row> {
     let mut maintenance = MaintenanceClient::new(channel.clone());
-    let (mut kv, mut auth) = (KvClient::new(channel.clone()), AuthClient::new(channel.clone()));
+    let mut kv = KvClient::new(channel.clone());
+    let mut auth = AuthClient::new(channel.clone());
     let hash = maintenance.hash_kv(HashKvRequest { revision: 0 }).await;
     let hash = describe(hash, |hash| {
         format!("{} at {}, {}", hash.hash, hash.hash_revision, hash.compact_revision)
@@ -196,8 +197,9 @@ async fn leases(channel: &Channel) -> Vec<Row> {
         let granted = client.lease_grant(LeaseGrantRequest { id: 0, ttl }).await;
         describe(granted, |lease| lease.ttl.to_string())
     };
-    let (least, most, more) =
-        (grant(1).await, grant(9_000_000_000).await, grant(9_000_000_001).await);
+    let least = grant(1).await;
+    let most = grant(9_000_000_000).await;
+    let more = grant(9_000_000_001).await;
     let unknown = LeaseTimeToLiveRequest { id: 77, keys: false };
     let left = describe(client.lease_time_to_live(unknown).await, |left| {
         format!("{} of {}", left.ttl, left.granted_ttl)
@@ -235,7 +237,9 @@ async fn watches(channel: &Channel) -> Vec<Row> {
         let response = responses.message().await.expect("it does not fail");
         response.expect("the stream is open")
     };
-    let (first, second, events) = (next().await, next().await, next().await);
+    let first = next().await;
+    let second = next().await;
+    let events = next().await;
 
     let (sender, receiver) = tokio::sync::mpsc::channel(2);
     let receiver =
@@ -265,7 +269,8 @@ async fn members(channel: &Channel) -> Vec<Row> {
         let peer_urls = vec![format!("http://{}", free_address())];
         outcome(client.member_add(MemberAddRequest { peer_urls, is_learner: true }).await)
     };
-    let (first, second) = (add().await, add().await);
+    let first = add().await;
+    let second = add().await;
     vec![
         ("revision in the headers of calls about members", "0", revision),
         ("the first learner", "done", first),

@@ -70,7 +70,8 @@ impl FloodedMember {
 
 /// Checks that a member's peak memory exceeds `before` by at most `bytes_max` plus [`SLACK`].
 fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) {
-    let (grown, cap) = (memory_bytes(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
+    let grown = memory_bytes(member, "VmHWM:").saturating_sub(before);
+    let cap = bytes_max + SLACK;
     println!("{what}: {} + {} MiB, at most + {} MiB", before / MIB, grown / MIB, cap / MIB);
     assert!(grown <= cap, "{what}: the memory has grown by {} MiB", grown / MIB);
 }
@@ -135,7 +136,8 @@ fn leave_unfinished(path: &str, request: &[u8]) {
         let mut sent = 0;
         for (stream, rest) in &mut left {
             let bytes = client.send(*stream, rest);
-            (*rest, sent) = (&rest[bytes..], sent + bytes);
+            *rest = &rest[bytes..];
+            sent += bytes;
         }
         idle = if sent == 0 { idle + 1 } else { 0 };
         client.ping();
@@ -185,7 +187,8 @@ fn large_ranges_are_streamed_from_disk_in_bounded_memory() {
     // On a busy machine, the allocator returns freed memory late.
     flooded.check("a long range", 2 * RANGE_BYTES_MAX);
 
-    let (key, range_end) = ("long/".into(), "long0".into());
+    let key = "long/".into();
+    let range_end = "long0".into();
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
     let mut unread = RawHttp2Client::connect(flooded.url());
     unread.call("/etcdserverpb.KV/Range", &length_prefixed(&range.encode_to_vec()), 1);

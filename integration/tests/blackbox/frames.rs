@@ -50,7 +50,8 @@ impl RawHttp2Client {
         let stream = TcpStream::connect(address).expect("the member listens");
         stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
         stream.set_write_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
-        let (settings, windows) = (BTreeMap::new(), BTreeMap::new());
+        let settings = BTreeMap::new();
+        let windows = BTreeMap::new();
         let mut client = Self {
             stream,
             settings,
@@ -66,7 +67,8 @@ impl RawHttp2Client {
     /// Opens streams for calls, without sending their requests. Returns the first stream ID. The
     /// others have the following odd IDs.
     pub(crate) fn open(&mut self, path: &str, streams: u32) -> u32 {
-        let (first, headers) = (self.next_stream_id, headers(path));
+        let first = self.next_stream_id;
+        let headers = headers(path);
         self.next_stream_id += 2 * streams;
         let streams = (first..self.next_stream_id).step_by(2);
         let frames = streams.flat_map(|stream| frame(HEADERS, END_HEADERS, stream, &headers));
@@ -94,7 +96,8 @@ impl RawHttp2Client {
         let allowed =
             usize::try_from(self.connection_window.min(*window)).unwrap_or(0).min(bytes.len());
         let sent = i64::try_from(allowed).expect("a window has 31 bits");
-        (self.connection_window, *window) = (self.connection_window - sent, *window - sent);
+        self.connection_window -= sent;
+        *window -= sent;
         let chunks = bytes[..allowed].chunks(FRAME_BYTES_MAX);
         let frames = chunks.flat_map(|chunk| frame(DATA, 0, stream, chunk));
         self.write(&frames.collect::<Vec<u8>>());
@@ -186,7 +189,9 @@ fn headers(path: &str) -> Vec<u8> {
     // `:method: POST` and `:scheme: http` are in the static table, as are the names `:path` and
     // `content-type`.
     let kind = if path.starts_with("/v3/") { "application/json" } else { "application/grpc" };
-    let (path, kind) = (text(path), text(kind));
-    let (te, trailers) = (text("te"), text("trailers"));
+    let path = text(path);
+    let kind = text(kind);
+    let te = text("te");
+    let trailers = text("trailers");
     [&[0x83, 0x86, 0x04], &path[..], &[0x0f, 0x10], &kind, &[0x00], &te, &trailers].concat()
 }

@@ -34,7 +34,8 @@ fn directory_flags_accept_trailing_slashes_symlinks_and_existing_directories() {
         (&["disk"], "new/data", "link/"),
     ] {
         let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
-        let (root, listing) = (cluster.path().to_owned(), cluster.initial_cluster());
+        let root = cluster.path().to_owned();
+        let listing = cluster.initial_cluster();
         directories
             .iter()
             .for_each(|name| fs::create_dir_all(root.join(name)).expect("it is writable"));
@@ -48,8 +49,8 @@ fn directory_flags_accept_trailing_slashes_symlinks_and_existing_directories() {
         member.start();
         assert!(matches!(member.client().get("kept", Consistency::Linearizable), Ok(Some(_))));
         if directories.is_empty() {
-            let (file, etcdutl) =
-                (root.join("snapshot.db"), Server::under_test().sibling("etcdutl"));
+            let file = root.join("snapshot.db");
+            let etcdutl = Server::under_test().sibling("etcdutl");
             cluster.own_etcdctl().run(&["snapshot", "save", &file.to_string_lossy()]);
             cluster.members[0].data_dir = root.join("restored/");
             let mut restore = cluster.members[0].restore_command(&etcdutl, &file, &listing);
@@ -85,7 +86,8 @@ fn gzip_requests_are_served_within_the_size_limit() {
 
 #[test]
 fn etcdctl_rejects_a_large_request_with_the_same_error_as_etcd() {
-    let (cluster, value) = (Cluster::start(1), "v".repeat(2_097_200));
+    let cluster = Cluster::start(1);
+    let value = "v".repeat(2_097_200);
     for etcdctl in [cluster.etcdctl("3.7"), cluster.own_etcdctl()] {
         let error = etcdctl.try_run_with_input(&["put", "k"], &value).expect_err("it is too large");
         let text =
@@ -129,8 +131,8 @@ fn bash_completes_a_command_after_endpoints() {
 #[test]
 fn backup_retention_accepts_days_and_get_reads_from_a_backup_directory() {
     let cluster = Cluster::start(1);
-    let (etcdctl, target) =
-        (cluster.own_etcdctl(), cluster.path().join("backups").display().to_string());
+    let etcdctl = cluster.own_etcdctl();
+    let target = cluster.path().join("backups").display().to_string();
     for value in ["full", "changed"] {
         etcdctl.run(&["put", "key", value]);
         etcdctl.run(&["backup", "save", &target, "--keep-for", "7d"]);
@@ -143,7 +145,8 @@ fn backup_retention_accepts_days_and_get_reads_from_a_backup_directory() {
 fn files_keep_their_owner_if_root_runs_a_tool() {
     harness::require_root();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
-    let (root, wal) = (cluster.members[0].data_dir.clone(), cluster.path().join("wal"));
+    let root = cluster.members[0].data_dir.clone();
+    let wal = cluster.path().join("wal");
     cluster.members[0].add_flag(format!("--wal-dir={}", wal.display()));
     // Each stop flushes new files, so that `defrag` has some to merge.
     for _ in 0..2 {

@@ -112,7 +112,8 @@ fn du_and_tree_are_equal_on_etcdd_and_etcd() {
 
 #[test]
 fn large_prefixes_are_estimated_by_etcdd_and_only_counted_by_etcd() {
-    let ((_ours, ours), (_genuine, genuine)) = (etcdd(), etcd(&[]));
+    let (_ours, ours) = etcdd();
+    let (_genuine, genuine) = etcd(&[]);
     // Sizes alternate and grow, so a sample from the start or with a fixed step is far off.
     let pairs = || (0..3_072).map(|n| (format!("b/{n:04}"), "x".repeat(n % 2 * n / 3)));
     let bytes = pairs().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();

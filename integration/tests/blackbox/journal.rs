@@ -57,7 +57,8 @@ fn check_leases(first: &Etcdctl, second: &Etcdctl) {
         let id = first.json(&["lease", "grant", ttl])["ID"].as_i64();
         format!("{:x}", id.expect("a lease has an id"))
     };
-    let (short, long) = (grant("2"), grant("600"));
+    let short = grant("2");
+    let long = grant("600");
     second.run(&["put", "leased", "here", &format!("--lease={long}")]);
     assert!(second.run(&["lease", "keep-alive", "--once", &long]).contains("TTL(600)"));
     assert!(first.run(&["lease", "timetolive", "--keys", &long]).contains("[leased]"));

@@ -30,7 +30,8 @@ pub(crate) fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
 /// Writes until the member has synced its engine twice, which gives it the chance to trim its Raft
 /// log.
 pub(crate) fn write_past_a_trim(member: &mut Member) {
-    let (saved, mut client) = (member.snapshots_saved(), member.client());
+    let saved = member.snapshots_saved();
+    let mut client = member.client();
     eventually(WAIT_MAX, "two syncs of the engine", || {
         client.put("small", "").map_err(|failure| failure.to_string())?;
         (member.snapshots_saved() >= saved + 2).then_some(()).ok_or("too few".to_owned())
@@ -76,7 +77,8 @@ fn a_follower_and_a_former_leader_that_miss_80_mb_catch_up_from_the_log() {
 fn catch_up_despite(fault: ConnectionFault) -> (Cluster, usize) {
     let mut cluster = Cluster::start_with(3, &SHORT_LOG);
     let leader = leave_behind(&mut cluster, 2, 30);
-    let (member, hidden) = (&mut cluster.members[2], free_address());
+    let member = &mut cluster.members[2];
+    let hidden = free_address();
     member.remove_flags("--listen-peer-urls");
     member.add_flag(format!("--listen-peer-urls=http://{hidden}"));
     forward_until_fault(member.peer_url.trim_start_matches("http://"), hidden, 12 << 20, fault);
@@ -261,7 +263,9 @@ fn forward_until_fault(from: &str, to: String, bytes: u64, fault: ConnectionFaul
         };
         thread::scope(|scope| {
             scope.spawn(|| {
-                let (mut buffer, mut client, mut server) = ([0; 16 << 10], client, server);
+                let mut buffer = [0; 16 << 10];
+                let mut client = client;
+                let mut server = server;
                 while let Ok(length @ 1..) = server.read(&mut buffer)
                     && !is_silent.load(Ordering::Relaxed)
                     && client.write_all(&buffer[..length]).is_ok()

@@ -20,7 +20,8 @@ use crate::websockets::{Socket, WATCH, with_etcd_and_etcdd};
 #[test]
 fn every_entry_has_a_test_or_a_reason() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
-    let (mut names, mut wrong) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut wrong = Vec::new();
     let exists = |location: &str| {
         let (file, text) = location.split_once(' ').unwrap_or((location, ""));
         let directory =
@@ -59,7 +60,8 @@ fn ids_headers_tokens_and_files_have_the_same_form_as_in_etcd() {
             files(&cluster.members[0].data_dir);
 
             let lease = call(url, "lease/grant", r#"{"TTL":600}"#);
-            let (header, id) = (&lease["header"], number(&lease["ID"]));
+            let header = &lease["header"];
+            let id = number(&lease["ID"]);
             assert_eq!(id >> 48, number(&header["member_id"]) & 0x7fff, "the prefix of an id");
             assert_eq!(header["raft_term"], "2", "the first term");
             assert_eq!(header.as_object().map(|fields| fields.len()), Some(4), "a whole header");

@@ -35,7 +35,8 @@ const VARYING_FIELDS: [&str; 4] = ["local-server-version", "msg", "storage-versi
 
 #[test]
 fn a_cluster_logs_the_same_lines_as_etcd_throughout_its_lifecycle() {
-    let (ours, etcd) = (Server::under_test(), Server::at(Tools::installed().etcd_3_7()));
+    let ours = Server::under_test();
+    let etcd = Server::at(Tools::installed().etcd_3_7());
     let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
     let own_etcdutl = if ours.is_etcdd() { ours.sibling("etcdutl") } else { etcdutl.clone() };
     let run =

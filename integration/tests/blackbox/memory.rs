@@ -28,7 +28,8 @@ const CONNECTIONS: usize = 16;
 fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
     let limit = format!("--memory-limit={LIMIT_MIB}MiB");
     let mut cluster = Cluster::start_with(1, &[&limit, "--unsafe-no-fsync"]);
-    let (url, mut quiet) = (cluster.members[0].client_url.clone(), cluster.client());
+    let url = cluster.members[0].client_url.clone();
+    let mut quiet = cluster.client();
     let large = "v".repeat(MIB);
     for number in 0..16 {
         eventually(WAIT_MAX, "a large put", || quiet.put(&format!("large/{number}"), &large));
@@ -128,7 +129,8 @@ fn large_ranges_are_served_as_json_and_sorted_within_the_smallest_limit() {
 pub(crate) fn put_keys(client: &mut Client, numbers: Range<usize>) -> Result<(), RequestError> {
     const BATCH: usize = 125;
     let put = |number| {
-        let (key, value) = (format!("k{number:06}").into(), vec![b'v'; 800].into());
+        let key = format!("k{number:06}").into();
+        let value = vec![b'v'; 800].into();
         let put = PutRequest { key, value, ..PutRequest::default() };
         RequestOp { request: Some(Request::RequestPut(put)) }
     };

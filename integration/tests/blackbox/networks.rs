@@ -26,10 +26,12 @@ enum Proxy {
 /// Moves a member's peer listener to another address, and starts a proxy to it at the advertised
 /// peer URL.
 fn put_behind_proxy(cluster: &mut Cluster, position: usize, proxy: Proxy) -> Process {
-    let (inner, file) = (free_address(), cluster.path().join(format!("proxy-{position}")));
+    let inner = free_address();
+    let file = cluster.path().join(format!("proxy-{position}"));
     let member = &mut cluster.members[position];
     member.add_flag(format!("--listen-peer-urls=http://{inner}"));
-    let (outer, path) = (member.peer_url.trim_start_matches("http://"), file.display());
+    let outer = member.peer_url.trim_start_matches("http://");
+    let path = file.display();
     let (binary, flags, settings) = match proxy {
         Proxy::Nginx => {
             let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
@@ -107,10 +109,8 @@ fn peer_connections_stay_open_until_the_updated_peer_urls_respond() {
         }
         let etcdctl = cluster.own_etcdctl();
         for position in 0..3 {
-            let (id, url) = (
-                format!("{:x}", cluster.member_id(position)),
-                format!("http://{}", free_address()),
-            );
+            let id = format!("{:x}", cluster.member_id(position));
+            let url = format!("http://{}", free_address());
             etcdctl.run(&["member", "update", &id, "--peer-urls", &url]);
             cluster.members[position].peer_url = url;
         }
@@ -142,7 +142,8 @@ fn a_bare_port_means_localhost_and_flags_may_precede_the_start_subcommand() {
     let proxy = Relay::proxy(Server::under_test(), &endpoints, &[]);
     eventually(WAIT_MAX, "a put through the proxy", || proxy.client().put("a", "2"));
     for command in ["gateway", "grpc-proxy"] {
-        let (address, mut relay) = (free_address(), Command::new(&Server::under_test().path));
+        let address = free_address();
+        let mut relay = Command::new(&Server::under_test().path);
         relay.args([command, "--endpoints", &endpoints[0], "start", "--listen-addr", &address]);
         let _relay = Process::spawn(&mut relay, None);
         let mut client = integration::Client::new(vec![format!("http://{address}")]);
@@ -156,7 +157,8 @@ fn start_forward_proxy(routes: BTreeMap<String, String>) -> String {
     let listener = TcpListener::bind(free_address()).expect("the address is free");
     let url = format!("http://user:secret@{}", listener.local_addr().expect("it is bound"));
     let serve = move |client: TcpStream, routes: BTreeMap<String, String>| -> io::Result<()> {
-        let (mut reader, mut head) = (BufReader::new(&client), String::new());
+        let mut reader = BufReader::new(&client);
+        let mut head = String::new();
         while reader.read_line(&mut head)? > 2 {}
         let target = head.strip_prefix("CONNECT ").and_then(|rest| rest.split(' ').next());
         let route = target.and_then(|target| routes.get(target));

@@ -15,7 +15,8 @@ fn check_all_serve(cluster: &Cluster, step: &str) {
 }
 
 fn update_peer_url(cluster: &mut Cluster, position: usize, url: &str) {
-    let (id, flag) = (format!("{:x}", cluster.member_id(position)), format!("--peer-urls={url}"));
+    let id = format!("{:x}", cluster.member_id(position));
+    let flag = format!("--peer-urls={url}");
     let etcdctl = cluster.own_etcdctl();
     eventually(WAIT_MAX, "the update", || etcdctl.try_run(&["member", "update", &id, &flag]));
 }
@@ -66,7 +67,8 @@ fn a_member_that_cannot_be_dialed_serves_over_quic() {
 
 #[test]
 fn peer_tls_is_enabled_member_by_member() {
-    let (mut cluster, certificates) = (Cluster::start(3), Certificates::new());
+    let mut cluster = Cluster::start(3);
+    let certificates = Certificates::new();
     for position in 0..3 {
         let url = cluster.members[position].peer_url.replace("http:", "https:");
         update_peer_url(&mut cluster, position, &url);

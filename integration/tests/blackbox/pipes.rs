@@ -22,7 +22,8 @@ const WITH_PIPES: &str = r#"
 
 #[test]
 fn members_and_etcdctl_read_their_certificates_from_pipes() {
-    let (certificates, server) = (Certificates::new(), Server::under_test());
+    let certificates = Certificates::new();
+    let server = Server::under_test();
     let mut cluster = prepare_with_server(server, &certificates, 2, &[]);
     cluster
         .members

@@ -69,7 +69,8 @@ impl WatchStream {
         let endpoint = Endpoint::from_shared(url.to_owned()).expect("the URL is valid");
         let channel = runtime.block_on(endpoint.connect()).expect("the proxy listens");
         let (requests, mut outgoing) = unbounded_channel();
-        let (key, range_end) = ("w/".into(), "w0".into());
+        let key = "w/".into();
+        let range_end = "w0".into();
         let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         (0..count).for_each(|_| requests.send(request.clone()).expect("the stream is open"));
@@ -100,11 +101,13 @@ impl WatchStream {
 
     /// Reads the values under `w/` with `RangeStream`.
     fn values(&self) -> Vec<Vec<u8>> {
-        let (key, range_end) = ("w/".into(), "w0".into());
+        let key = "w/".into();
+        let range_end = "w0".into();
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         self.runtime.block_on(soon(async {
             let opened = KvClient::new(self.channel.clone()).range_stream(request).await;
-            let (mut chunks, mut values) = (opened.expect("it opens").into_inner(), Vec::new());
+            let mut chunks = opened.expect("it opens").into_inner();
+            let mut values = Vec::new();
             while let Some(chunk) = chunks.message().await.expect("the stream has no error") {
                 let records = chunk.range_response.unwrap_or_default().kvs;
                 values.extend(records.iter().map(|record| record.value.to_vec()));
@@ -143,7 +146,8 @@ fn a_thousand_watchers_are_coalesced_into_one_and_get_progress_notifications() {
 fn keys_leases_and_locks_are_in_the_namespace() {
     for cluster in clusters() {
         let (proxy, etcdctl) = start(&cluster, &["--namespace=n/"]);
-        let (mut client, mut direct) = (proxy.client(), cluster.client());
+        let mut client = proxy.client();
+        let mut direct = cluster.client();
         direct.put("outside", "0").expect("it is written");
         client.put("a", "1").expect("it is written");
         assert_eq!(value(&mut direct, "n/a", Consistency::Linearizable), "1");
@@ -183,7 +187,8 @@ fn permissions_are_checked_even_for_cached_responses() {
 fn cached_reads_see_the_writes_that_bypass_the_proxy() {
     let cluster = Cluster::start(1);
     for flags in [&[][..], &["--experimental-serializable-ordering"][..]] {
-        let (mut direct, (proxy, _)) = (cluster.client(), start(&cluster, flags));
+        let mut direct = cluster.client();
+        let (proxy, _) = start(&cluster, flags);
         let mut client = proxy.client();
         direct.put("a", "old").expect("it is written");
         assert_eq!(value(&mut client, "a", Consistency::Serializable), "old");
@@ -194,7 +199,8 @@ fn cached_reads_see_the_writes_that_bypass_the_proxy() {
 
 #[test]
 fn the_proxies_of_etcdd_and_etcd_share_a_leasing_prefix() {
-    let (cluster, flags) = (Cluster::start(1), ["--experimental-leasing-prefix=owners/"]);
+    let cluster = Cluster::start(1);
+    let flags = ["--experimental-leasing-prefix=owners/"];
     let etcd = Server::at(Tools::installed().etcd_3_7());
     let proxies = [Server::under_test(), &etcd]
         .map(|server| Relay::proxy(server, &cluster.endpoints(), &flags));
@@ -244,7 +250,8 @@ fn cached_reads_the_member_list_and_existing_watchers_need_no_leader() {
     let mut cluster = Cluster::start(2);
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=600"];
     let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints()[..1], &flags);
-    let (mut client, mut direct) = (proxy.client(), cluster.members[0].client());
+    let mut client = proxy.client();
+    let mut direct = cluster.members[0].client();
     let other = r#"{"Addr":"other:1","Metadata":"{\"name\":\"other\"}"}"#;
     eventually(WAIT_MAX, "a put", || direct.put("proxies/other:1", other));
     let mut watchers = WatchStream::create(&proxy.url, 1);
@@ -268,7 +275,8 @@ fn cached_reads_the_member_list_and_existing_watchers_need_no_leader() {
 fn proxies_list_each_other_until_they_stop() {
     let cluster = Cluster::start(1);
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=600"];
-    let ((first, etcdctl), (mut second, _)) = (start(&cluster, &flags), start(&cluster, &flags));
+    let (first, etcdctl) = start(&cluster, &flags);
+    let (mut second, _) = start(&cluster, &flags);
     let is_listed = |proxy: &Relay| {
         let address = proxy.url.trim_start_matches("http://");
         etcdctl.run(&["member", "list"]).contains(address)
@@ -287,7 +295,8 @@ fn proxies_list_each_other_until_they_stop() {
 fn the_proxy_syncs_its_endpoints_with_the_member_list() {
     let cluster = Cluster::start(1);
     let mut gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
-    let (endpoints, flags) = ([gateway.url.clone()], ["--endpoints-auto-sync-interval=50ms"]);
+    let endpoints = [gateway.url.clone()];
+    let flags = ["--endpoints-auto-sync-interval=50ms"];
     let proxy = Relay::proxy(Server::under_test(), &endpoints, &flags);
     proxy.wait_for_log("set etcd endpoints by autoSync");
     gateway.process.kill();
@@ -307,7 +316,8 @@ fn clients_reach_a_proxy_with_its_own_certificate() {
 #[test]
 fn the_proxy_certificate_never_authenticates_a_user() {
     let mut cluster = Cluster::prepare_secured(Server::under_test(), 1, &["--bcrypt-cost=4"]);
-    let (ca_issuer, directory) = (Authority::new("ca"), cluster.path().to_owned());
+    let ca_issuer = Authority::new("ca");
+    let directory = cluster.path().to_owned();
     let ca = directory.join("ca.pem");
     fs::write(&ca, ca_issuer.certificate()).expect("it can be written");
     let host = loopback_ip();

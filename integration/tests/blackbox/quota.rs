@@ -38,7 +38,8 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
 #[test]
 fn the_database_size_has_dropped_when_defrag_returns() {
     let cluster = Cluster::start(1);
-    let (etcdctl, mut client) = (cluster.etcdctl("3.5.1").with_long_timeout(), cluster.client());
+    let etcdctl = cluster.etcdctl("3.5.1").with_long_timeout();
+    let mut client = cluster.client();
     let value: String = (0..500_000).map(|_| fastrand::alphanumeric()).collect();
     for number in 0..100 {
         let written =

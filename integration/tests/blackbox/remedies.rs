@@ -45,7 +45,8 @@ pub(crate) fn check_has_key(member: &Member, key: &str) {
 
 #[test]
 fn the_suggested_steps_migrate_a_tls_cluster_with_a_member_down() {
-    let (certificates, etcd) = (Certificates::new(), Server::at(Tools::installed().etcd("3.6")));
+    let certificates = Certificates::new();
+    let etcd = Server::at(Tools::installed().etcd("3.6"));
     let mut cluster = prepare_with_server(&etcd, &certificates, 3, &[]);
     cluster.start_etcd();
     let etcdctl = Etcdctl { flags: certificates.client_flags("client"), ..cluster.own_etcdctl() };
@@ -114,7 +115,8 @@ fn migrate_check_predicts_whether_the_disk_has_enough_space() {
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 1, &[]);
     cluster.members[0].data_dir = disk.path().join("data");
     cluster.start_etcd();
-    let (etcdctl, flag) = (cluster.own_etcdctl(), format!("--data-dir={}", disk.path().display()));
+    let etcdctl = cluster.own_etcdctl();
+    let flag = format!("--data-dir={}", disk.path().display());
     let filler = fs::File::create(disk.path().join("filler")).expect("there is room");
     let stats = statvfs(disk.path()).expect("it is mounted");
     let mut filled = stats.f_bavail * stats.f_frsize - 73_000_000;
@@ -143,7 +145,8 @@ fn a_member_with_a_damaged_or_missing_log_or_an_empty_directory_is_replaced() {
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     cluster.members[2].add_flag("--initial-cluster-state=existing".to_owned());
     for (damage, remedy) in cases {
-        let (id, member) = (cluster.member_id(2), &mut cluster.members[2]);
+        let id = cluster.member_id(2);
+        let member = &mut cluster.members[2];
         (0..20).for_each(|_| put(member, remedy));
         member.terminate();
         damage(member);
@@ -178,10 +181,12 @@ fn damage_log(member: &mut Member) {
 #[test]
 fn error_messages_guide_the_conversion_back_to_etcd() {
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd_3_7()), 1, &[]);
-    let (etcd, root) = (cluster.members[0].server().clone(), cluster.path().join("it's my data"));
+    let etcd = cluster.members[0].server().clone();
+    let root = cluster.path().join("it's my data");
     cluster.members[0].data_dir.clone_from(&root);
     cluster.start_etcd();
-    let (etcdctl, member) = (cluster.own_etcdctl(), &mut cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl();
+    let member = &mut cluster.members[0];
     put(member, "kept");
     member.restart_as(Server::under_test());
     let line: Value = serde_json::from_str(&member.wait_for_log(&["remove-with"])).expect("JSON");

@@ -23,7 +23,8 @@ fn remaining_ttl_s(cluster: &Cluster, position: usize, lease: &str) -> i64 {
 #[test]
 fn the_remaining_ttl_never_exceeds_the_granted_ttl_after_a_leader_change() {
     let mut cluster = Cluster::start(2);
-    let (lease, next) = (grant(&cluster), 1 - cluster.leader());
+    let lease = grant(&cluster);
+    let next = 1 - cluster.leader();
     cluster.make_leader(next);
     assert!((1..=TTL_S).contains(&remaining_ttl_s(&cluster, next, &lease)));
 }

@@ -275,7 +275,8 @@ fn damaged_files_are_replaced_at_runtime_and_at_startup() {
         let value: String = (0..50_000).map(|_| fastrand::alphanumeric()).collect();
         eventually(WAIT_MAX, "a put", || cluster.client().put(&format!("large/{number}"), &value));
     }
-    let (id, reader) = (cluster.member_id(0), etcdctl(&cluster, 0));
+    let id = cluster.member_id(0);
+    let reader = etcdctl(&cluster, 0);
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
     let member = &mut cluster.members[0];
     damage(member, |bytes| {
@@ -349,7 +350,8 @@ fn voters_of_release_0_1_5_send_a_copy() {
 fn only_root_may_request_a_repair() {
     retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &["--bcrypt-cost=4"]);
-        let (id, etcdctl) = (format!("{:x}", cluster.member_id(0)), etcdctl(&cluster, 0));
+        let id = format!("{:x}", cluster.member_id(0));
+        let etcdctl = etcdctl(&cluster, 0);
         eventually(WAIT_MAX, "a user", || etcdctl.try_run(&["user", "add", "root:root"]));
         etcdctl.run(&["user", "add", "ann:ann"]);
         etcdctl.run(&["auth", "enable"]);

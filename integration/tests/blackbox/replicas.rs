@@ -18,11 +18,12 @@ const NO_RECONFIG_CHECK: &str = "--strict-reconfig-check=false";
 fn a_replica_serves_all_calls_and_an_ordinary_learner_does_not() {
     let flags = [NO_RECONFIG_CHECK, "--max-learners=2", "--enable-v2", "--bcrypt-cost=4"];
     let mut cluster = Cluster::start_with(1, &flags);
-    let (replica, learner) =
-        (add_replica(&mut cluster), cluster.add_and_start(JoinMode::AsLearner));
+    let replica = add_replica(&mut cluster);
+    let learner = cluster.add_and_start(JoinMode::AsLearner);
     let endpoints = cluster.endpoints();
     let at = |position: usize| cluster.etcdctl("3.5.1").to(&endpoints[position..=position]);
-    let (voter, ctl) = (at(0), at(replica));
+    let voter = at(0);
+    let ctl = at(replica);
     at(learner).wait_for_rejection(&["get", "k"], "rpc not supported for learner");
     let readiness = |position: usize| cluster.members[position].client().http_get("readyz");
     assert_eq!(readiness(learner).expect("it answers").0, 503);
@@ -51,7 +52,8 @@ fn a_replica_is_not_promoted_and_members_agree_despite_different_max_learners() 
     cluster.members[0].add_flag("--max-learners=2".to_owned());
     cluster.start_all();
     cluster.make_leader(0);
-    let (replica, etcdctl) = (add_replica(&mut cluster), cluster.own_etcdctl());
+    let replica = add_replica(&mut cluster);
+    let etcdctl = cluster.own_etcdctl();
     let url = format!("--peer-urls=http://{}", integration::free_address());
     let add = ["member", "add", "second", "--learner", &url];
     eventually(WAIT_MAX, "a learner", || etcdctl.to(&cluster.endpoints()[..1]).try_run(&add));
@@ -116,7 +118,8 @@ fn a_replica_serves_for_a_leader_that_runs_etcd() {
     cluster.start_etcd();
     let replica = add_replica(&mut cluster);
     check_reads(&cluster, 0, replica);
-    let (ctl, endpoints) = (cluster.etcdctl("3.5.1"), cluster.endpoints());
+    let ctl = cluster.etcdctl("3.5.1");
+    let endpoints = cluster.endpoints();
     check_leases(&ctl.to(&endpoints[replica..]), &ctl.to(&endpoints[..1]));
 }
 

@@ -156,14 +156,16 @@ fn restore(member: &mut Member, etcdutl: &Path, file: &Path, listing: &str, flag
 #[test]
 fn files_from_backups_and_salvage_are_raised_unless_a_bump_is_given() {
     let mut cluster = Cluster::start(1);
-    let (etcdctl, etcdutl) = (cluster.own_etcdctl(), Server::under_test().sibling("etcdutl"));
+    let etcdctl = cluster.own_etcdctl();
+    let etcdutl = Server::under_test().sibling("etcdutl");
     let [target, merged, salvaged, snapshot] = ["backups", "merged", "salvaged", "snapshot"]
         .map(|name| cluster.path().join(name).display().to_string());
     etcdctl.run(&["put", "kept", "value"]);
     etcdctl.run(&["backup", "save", &target]);
     etcdctl.run(&["backup", "restore", &target, &merged]);
     etcdctl.run(&["snapshot", "save", &snapshot]);
-    let (listing, member) = (cluster.initial_cluster(), &mut cluster.members[0]);
+    let listing = cluster.initial_cluster();
+    let member = &mut cluster.members[0];
     member.terminate();
     let mut salvage = Command::new(&etcdutl);
     succeed(salvage.args(["snapshot", "salvage", &salvaged, "--data-dir"]).arg(&member.data_dir));
@@ -189,7 +191,8 @@ fn files_from_backups_and_salvage_are_raised_unless_a_bump_is_given() {
 #[test]
 fn etcd_ignores_the_safe_revision_and_its_later_snapshots_are_not_raised() {
     let mut etcd = Cluster::start_genuine("3.7", 1, &[]);
-    let (etcdctl, listing) = (etcd.own_etcdctl(), etcd.initial_cluster());
+    let etcdctl = etcd.own_etcdctl();
+    let listing = etcd.initial_cluster();
     let [target, merged, later] =
         ["backups", "merged", "later"].map(|name| etcd.path().join(name).display().to_string());
     etcdctl.run(&["put", "kept", "value"]);
@@ -213,7 +216,8 @@ fn etcd_ignores_the_safe_revision_and_its_later_snapshots_are_not_raised() {
 #[test]
 fn members_form_a_cluster_only_from_files_with_the_same_safe_revision() {
     let etcd = Cluster::start_genuine("3.7", 1, &[]);
-    let (etcdctl, target) = (etcd.own_etcdctl(), etcd.path().join("backups").display().to_string());
+    let etcdctl = etcd.own_etcdctl();
+    let target = etcd.path().join("backups").display().to_string();
     etcdctl.run(&["put", "kept", "value"]);
     etcdctl.run(&["backup", "save", &target]);
     let merge = |name: &str| {
@@ -226,7 +230,8 @@ fn members_form_a_cluster_only_from_files_with_the_same_safe_revision() {
     harness::until("the clock gives another revision", || merge("second").0 != content);
 
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
-    let (etcdutl, listing) = (Server::under_test().sibling("etcdutl"), cluster.initial_cluster());
+    let etcdutl = Server::under_test().sibling("etcdutl");
+    let listing = cluster.initial_cluster();
     for (member, file) in
         cluster.members.iter_mut().zip([&first, &first, &etcd.path().join("second")])
     {

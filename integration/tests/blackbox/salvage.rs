@@ -15,7 +15,8 @@ use crate::stale_logs::{copy, wal_directory};
 fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
     let mut cluster = Cluster::start(1);
     let [old_engine, before] = ["engine", "before"].map(|name| cluster.path().join(name));
-    let (directory, etcdutl) = (cluster.path().to_owned(), Server::under_test().sibling("etcdutl"));
+    let directory = cluster.path().to_owned();
+    let etcdutl = Server::under_test().sibling("etcdutl");
     let member = &mut cluster.members[0];
     let engine = member.data_dir.join("member/lsm");
     (0..10).for_each(|number| put(member, &format!("key-{number:02}")));
@@ -88,7 +89,8 @@ fn a_complete_log_replaces_a_missing_or_damaged_engine() {
 #[test]
 fn a_complete_log_replaces_an_engine_with_a_damaged_value() {
     let mut cluster = Cluster::start(1);
-    let (etcdctl, file) = (cluster.own_etcdctl(), cluster.path().join("salvaged.db"));
+    let etcdctl = cluster.own_etcdctl();
+    let file = cluster.path().join("salvaged.db");
     for key in ["a", "b", "c", "d", "e"] {
         etcdctl.run(&["put", key, &format!("value-of-{key}{}", "x".repeat(8_000))]);
     }
@@ -105,7 +107,8 @@ fn a_complete_log_replaces_an_engine_with_a_damaged_value() {
 fn a_damaged_engine_still_shows_that_a_stale_log_lacks_writes() {
     let mut cluster = Cluster::start(1);
     let [old_log, file] = ["old-log", "salvaged.db"].map(|name| cluster.path().join(name));
-    let (etcdctl, member) = (cluster.own_etcdctl(), &mut cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl();
+    let member = &mut cluster.members[0];
     put(member, "first");
     member.terminate();
     copy(&wal_directory(member), &old_log);
@@ -172,7 +175,8 @@ fn killed_with_redo_file() -> Cluster {
 #[test]
 fn a_single_member_that_loses_its_log_keeps_its_incremental_syncs() {
     let cluster = killed_with_redo_file();
-    let (member, file) = (&cluster.members[0], cluster.path().join("salvaged.db"));
+    let member = &cluster.members[0];
+    let file = cluster.path().join("salvaged.db");
     fs::remove_dir_all(wal_directory(member)).expect("it exists");
     let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
     succeed(salvage.args(["snapshot", "salvage", "--data-dir"]).args([&member.data_dir, &file]));

@@ -159,7 +159,8 @@ fn serve_clients_with_certificates(flags: &[&str]) {
 
 #[test]
 fn removing_a_ca_closes_peer_connections_only_once_new_ones_work() {
-    let (certificates, new_ca) = (Certificates::new(), Authority::new("a new authority"));
+    let certificates = Certificates::new();
+    let new_ca = Authority::new("a new authority");
     let mut cluster = prepare(&certificates, 3, &[]);
     cluster.start_all();
     let names = Vec::from_iter(cluster.members.iter().map(|member| member.name.clone()));
@@ -178,7 +179,8 @@ fn removing_a_ca_closes_peer_connections_only_once_new_ones_work() {
         member.process().wait_for_line("closed connections", Duration::ZERO).is_ok()
     };
     harness::until("old connections are closed", || cluster.members.iter_mut().any(has_closed));
-    let (ctl, client) = (cluster.own_etcdctl(), certificates.client_flags("client"));
+    let ctl = cluster.own_etcdctl();
+    let client = certificates.client_flags("client");
     eventually(WAIT_MAX, "a write", || attempt(&ctl, &client, &["put", "key", "value"]));
 }
 
@@ -219,7 +221,8 @@ fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     fs::write(&list, certificates.ca.revoke(&[lost])).expect("the file can be written");
     let why = format!("transport: certificate serial {lost:04x} revoked");
     refuse(&certificates.client_flags("lost"), &why);
-    let (own, lost) = (cluster.own_etcdctl(), certificates.client_flags("lost"));
+    let own = cluster.own_etcdctl();
+    let lost = certificates.client_flags("lost");
     for command in [&["put", "k", "v"][..], &["lease", "grant", "5"]] {
         let error = wait_for_tls_error(&own, &lost, command, "error reading server preface");
         assert!(error.contains("context deadline exceeded"), "{error}");
@@ -390,7 +393,8 @@ fn the_gateway_works_over_tls_with_every_protocol() {
         assert_eq!(printed.matches(expected).count(), 3, "{output:?}");
     };
     check_all_protocols(r#""ID":"7""#);
-    let (ctl, client) = (cluster.etcdctl("3.5.1"), certificates.client_flags("client"));
+    let ctl = cluster.etcdctl("3.5.1");
+    let client = certificates.client_flags("client");
     attempt(&ctl, &client, &["user", "add", "root:r"]).expect("the user is new");
     attempt(&ctl, &client, &["auth", "enable"]).expect("the user root exists");
     check_all_protocols("CommonName of client sending a request against gateway");

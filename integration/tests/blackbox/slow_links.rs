@@ -17,7 +17,8 @@ struct Router {
 impl Router {
     fn new() -> Self {
         let id = process::id();
-        let (router, subnet) = (format!("slow{id}"), format!("198.19.{}", id % 256));
+        let router = format!("slow{id}");
+        let subnet = format!("198.19.{}", id % 256);
         let mut this = Self { namespaces: Vec::new(), members: Vec::new() };
         this.add_namespace(&router, "ip_forward", "1");
         // The first three ports lead to the members, and the last one to the test process.
@@ -29,7 +30,8 @@ impl Router {
                 this.add_namespace(&name, "tcp_congestion_control", "reno");
                 inside = format!("-n {name}");
                 let prefix = ["ip", "netns", "exec", &name].map(str::to_owned).to_vec();
-                let (client_host, peer_host) = (host.clone(), host.clone());
+                let client_host = host.clone();
+                let peer_host = host.clone();
                 this.members.push(MemberNetwork { prefix, client_host, peer_host });
             }
             ip(&format!("{inside} link add {name} up type veth peer port{port} netns {router}"));

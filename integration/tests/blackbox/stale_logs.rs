@@ -123,7 +123,8 @@ fn copy_over(from: &Path, to: &Path) {
 }
 
 fn fill(member: &Member, megabytes: usize) {
-    let (mut client, value) = (member.client(), "x".repeat(500_000));
+    let mut client = member.client();
+    let value = "x".repeat(500_000);
     (0..2 * megabytes)
         .for_each(|_| _ = eventually(WAIT_MAX, "a put", || client.put("filler", &value)));
 }
@@ -208,7 +209,8 @@ fn copying_a_killed_data_dir_over_a_cleanly_stopped_one_loses_no_writes() {
 #[test]
 fn a_restore_can_be_applied_and_undone_by_copying_over_the_data_dir() {
     let mut cluster = Cluster::start(1);
-    let (etcdctl, listing) = (cluster.own_etcdctl(), cluster.initial_cluster());
+    let etcdctl = cluster.own_etcdctl();
+    let listing = cluster.initial_cluster();
     let [file, old, restored] = ["snapshot", "old", "restored"].map(|it| cluster.path().join(it));
     let keys = || etcdctl.run(&["get", "", "--prefix", "--keys-only"]).replace("\n\n", " ");
     let member = &mut cluster.members[0];

@@ -328,7 +328,8 @@ const FORBIDDEN_CALLS: &str = "ioprio_set,mbind,migrate_pages,move_pages,?nice,s
 #[test]
 fn a_member_under_a_seccomp_filter_makes_no_call_that_hardened_units_forbid() {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
-    let (trace, etcdctl) = (cluster.path().join("trace"), cluster.own_etcdctl());
+    let trace = cluster.path().join("trace");
+    let etcdctl = cluster.own_etcdctl();
     let calls = format!("--trace=fdatasync,{FORBIDDEN_CALLS}");
     let output = format!("--output={}", trace.display());
     let member = &mut cluster.members[0];

@@ -9,7 +9,8 @@ use crate::proxy::assert_refused;
 #[test]
 fn the_gateway_avoids_a_member_until_it_is_reachable_again() {
     // The members belong to different clusters, so that each serves requests without the other.
-    let (mut first, mut second) = (Cluster::start(1), Cluster::start(1));
+    let mut first = Cluster::start(1);
+    let mut second = Cluster::start(1);
     let ids = [first.member_id(0), second.member_id(0)];
     let endpoints = [first.endpoints(), second.endpoints()].concat();
     let mut gateway = Relay::gateway(Server::under_test(), &endpoints, &["--retry-delay=50ms"]);

@@ -163,7 +163,8 @@ fn a_member_that_joins_by_a_snapshot_has_the_quotas() {
 #[test]
 fn backups_keep_limits_and_etcd_restores_them() {
     let mut cluster = Cluster::start(1);
-    let (ctl, file) = (cluster.own_etcdctl(), cluster.path().join("restored"));
+    let ctl = cluster.own_etcdctl();
+    let file = cluster.path().join("restored");
     let target = cluster.path().join("backups").display().to_string();
     let save = || ctl.json(&["backup", "save", &target])["kind"].clone();
     run(&ctl, "put a/1 v");

@@ -129,7 +129,8 @@ fn restore_last(cluster: &mut Cluster) {
 /// Restores the last member alone, and starts it while it cannot reach the others.
 fn restore_last_alone(cluster: &mut Cluster) {
     restore_last(cluster);
-    let (others, last) = (cluster.running(), cluster.members.len() - 1);
+    let others = cluster.running();
+    let last = cluster.members.len() - 1;
     others.iter().for_each(|at| cluster.members[*at].pause());
     cluster.members[last].start();
     others.iter().for_each(|at| cluster.members[*at].resume());
@@ -165,7 +166,8 @@ fn a_restore_at_another_address_or_after_a_lost_quorum_does_not_wait() {
     cluster.make_leader(0);
     restore_last(&mut cluster);
     let mut drill = Cluster::prepare(Server::under_test(), 1, &[]);
-    let (etcdutl, listing) = (Server::under_test().sibling("etcdutl"), drill.initial_cluster());
+    let etcdutl = Server::under_test().sibling("etcdutl");
+    let listing = drill.initial_cluster();
     let file = cluster.path().join("snapshot");
     succeed(&mut drill.members[0].restore_command(&etcdutl, &file, &listing));
     drill.start_all();
@@ -277,7 +279,8 @@ fn a_snapshot_without_a_timeline_does_not_merge_with_an_old_member() {
 
 /// Restores two members. The third one returns with its old data, logs `line`, and is restored too.
 fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &str) {
-    let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
+    let file = cluster.path().join("snapshot");
+    let listing = cluster.initial_cluster();
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
     cluster.members.iter_mut().for_each(Member::kill);
     let restore = |member: &mut Member| {
@@ -304,7 +307,8 @@ fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &st
 /// Starts and kills a cluster, and restores its first `count` members from one snapshot.
 fn restore_first(count: usize) -> Cluster {
     let mut cluster = start(&[]);
-    let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
+    let file = cluster.path().join("snapshot");
+    let listing = cluster.initial_cluster();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
     cluster.members.iter_mut().for_each(Member::kill);
@@ -503,8 +507,8 @@ fn a_copy_of_a_forced_member_is_not_mistaken_for_the_original() {
     wait_for_timeline(&mut cluster);
     force_new_cluster(&mut cluster.members[0]);
     cluster.add_and_start(JoinMode::AsVoter);
-    let (record, url) =
-        (cluster.members[0].data_dir.join(TIMELINE_FILE), &cluster.members[1].peer_url);
+    let record = cluster.members[0].data_dir.join(TIMELINE_FILE);
+    let url = &cluster.members[1].peer_url;
     until("the voter is recorded", || fs::read_to_string(&record).unwrap().contains(url));
     cluster.members[0].kill();
     let mut clone = Cluster::prepare(Server::under_test(), 1, &[FORCE]);

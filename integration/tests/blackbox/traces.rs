@@ -61,7 +61,8 @@ fn traced_member(collector: &str, rate: u32) -> Cluster {
 /// that it has exported.
 fn collect_spans(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
     let runtime = Runtime::new().expect("a Tokio runtime can be created");
-    let (address, (sender, spans)) = (free_address(), channel());
+    let address = free_address();
+    let (sender, spans) = channel();
     let socket = address.parse().expect("it is an address");
     let incoming = runtime.block_on(async { TcpIncoming::bind(socket) }).expect("it is free");
     let service = TraceServiceServer::new(Collector(sender));

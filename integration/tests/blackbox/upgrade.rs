@@ -8,7 +8,8 @@ const WRITES: u64 = 100;
 #[test]
 fn a_cluster_of_release_0_1_5_is_upgraded_under_load() {
     // A member can be rolled back until `etcdctl upgrade finish`.
-    let (old, current) = (Server::of_previous_release(), Server::under_test());
+    let old = Server::of_previous_release();
+    let current = Server::under_test();
     let mut cluster = Cluster::start_server(&old, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
     rolling_restart([current, &old, current], &mut cluster, &load);

@@ -202,7 +202,8 @@ fn the_data_is_replicated_and_invisible_to_the_v3_api() {
             let leader_stats = |position: usize| {
                 V2Client::new(&cluster.members[position]).send("GET /stats/leader")
             };
-            let (own, other) = (leader_stats(leader), leader_stats((leader + 1) % 3));
+            let own = leader_stats(leader);
+            let other = leader_stats((leader + 1) % 3);
             let followers = own.body["followers"].as_object().map(|followers| followers.len());
             let is_right = followers == Some(2) && other.status == 403;
             if is_right { Ok(()) } else { Err(format!("{own:?} {other:?}")) }
@@ -227,8 +228,8 @@ fn the_data_is_replicated_and_invisible_to_the_v3_api() {
 #[test]
 fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
     let mut cluster = Cluster::start_with(1, &FLAGS);
-    let (v2, etcdctl) =
-        (V2Client::new(&cluster.members[0]), cluster.own_etcdctl().with_long_timeout());
+    let v2 = V2Client::new(&cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     let [backups, file] =
         ["backups", "restored"].map(|name| cluster.path().join(name).display().to_string());
     let save = ["backup", "save", backups.as_str()];
@@ -240,7 +241,8 @@ fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
     etcdctl.run(&["backup", "restore", &backups, &file]);
     let server = Server::under_test();
     let mut restored = Cluster::prepare(server, 1, &FLAGS);
-    let (etcdutl, listing) = (server.sibling("etcdutl"), restored.initial_cluster());
+    let etcdutl = server.sibling("etcdutl");
+    let listing = restored.initial_cluster();
     succeed(&mut restored.members[0].restore_command(&etcdutl, Path::new(&file), &listing));
     restored.start_all();
     assert_eq!(V2Client::new(&restored.members[0]).tree(), v2.tree());
@@ -263,8 +265,8 @@ fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
 fn the_v2_api_does_not_bypass_v3_authentication() {
     let mut cluster = Cluster::start_with(1, &FLAGS);
     let id = cluster.member_id(0);
-    let (v2, etcdctl) =
-        (V2Client::new(&cluster.members[0]), cluster.own_etcdctl().with_long_timeout());
+    let v2 = V2Client::new(&cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     v2.send_until_ok("PUT /keys/a value=1");
     let members = v2.expect("GET /members", 200);
     let watch = v2.open("GET /keys/a?wait=true");

@@ -31,7 +31,8 @@ fn count_responses_to_flood(request: RequestUnion) -> usize {
         let mut client = WatchClient::new(endpoint.connect().await.expect("the member listens"));
         let opened = client.watch(stream::iter(requests).chain(stream::pending())).await;
         let mut responses = opened.expect("it opens").into_inner();
-        let (mut created, mut others) = (0, 0);
+        let mut created = 0;
+        let mut others = 0;
         while created < 2 {
             let response = soon(responses.message()).await.expect("the stream has no error");
             if response.expect("the stream is open").created {

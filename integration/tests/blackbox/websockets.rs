@@ -25,7 +25,9 @@ pub(crate) fn handshake(path: &str, headers: &str) -> String {
 
 /// Sends a request, and reads only the status line and headers of the response.
 fn head(url: &str, request: &str) -> (String, TcpStream) {
-    let (mut stream, mut head, mut byte) = (connect(url), String::new(), [0]);
+    let mut stream = connect(url);
+    let mut head = String::new();
+    let mut byte = [0];
     stream.write_all(request.as_bytes()).expect("it is sent");
     while !head.ends_with("\r\n\r\n") {
         stream.read_exact(&mut byte).expect("the member answers");
@@ -173,7 +175,8 @@ fn a_websocket_closes_with_its_call_and_vice_versa() {
 
     call(&url, "lease/grant", r#"{"ID":7,"TTL":600}"#);
     let won = call(&url, "election/campaign", r#"{"name":"ZQ==","lease":7,"value":"MQ=="}"#);
-    let (mut observer, mut watch) = (open("election/observe"), open("watch"));
+    let mut observer = open("election/observe");
+    let mut watch = open("watch");
     assert_eq!(observer.round_trip(r#"{"name":"ZQ=="}"#)["result"]["kv"]["value"], "MQ==");
     call(&url, "election/proclaim", &format!(r#"{{"leader":{},"value":"Mg=="}}"#, won["leader"]));
     assert_eq!(observer.receive()["result"]["kv"]["value"], "Mg==");
@@ -184,7 +187,8 @@ fn a_websocket_closes_with_its_call_and_vice_versa() {
         if watchers == 0.0 { Ok(()) } else { Err(watchers) }
     });
 
-    let (mut silent, mut watch) = (open("watch"), open("watch"));
+    let mut silent = open("watch");
+    let mut watch = open("watch");
     watch.round_trip(WATCH);
     assert!(cluster.terminate(0).success());
     assert_eq!(watch.receive()["error"]["message"], "etcdserver: server stopped");

@@ -74,7 +74,8 @@ impl GoResults {
 
     /// Parses the output of `go test -v`.
     fn parse(output: &str) -> Self {
-        let (mut results, mut current) = (Self::default(), "");
+        let mut results = Self::default();
+        let mut current = "";
         for line in output.lines() {
             let verdict = match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["===", _, test] => {

@@ -71,14 +71,16 @@ fn compare_with_etcd(package: GoPackage) {
         let etcdd = package.run(&Server::under_test().path, "", &[]);
         (etcd.join().expect("the tests should finish on etcd"), etcdd)
     });
-    let (required, total) = (etcd.with_verdict(Verdict::Pass), etcd.verdicts.len());
+    let required = etcd.with_verdict(Verdict::Pass);
+    let total = etcd.verdicts.len();
     let passed = etcdd.with_verdict(Verdict::Pass).len();
     let mut report = format!(
         "{package:?}: of {total} tests, {} pass on etcd and {passed} on etcdd\n",
         required.len()
     );
     for test in etcd.verdicts.keys().filter(|test| !required.contains(&test.as_str())) {
-        let (theirs, ours) = (etcd.describe(test), etcdd.describe(test));
+        let theirs = etcd.describe(test);
+        let ours = etcdd.describe(test);
         report += &match theirs == ours {
             true if test.contains(SILENT_SKIPS.0) => {
                 format!("  {test}: {theirs} {}\n", SILENT_SKIPS.1)

@@ -283,7 +283,8 @@ fn with_own_etcdctl(ctl: Etcdctl) -> Etcdctl {
 fn dialer(machines: &Machines) -> Dialer {
     let [trusted, certificate, key] = ["ca.crt", "client-app.crt", "client-app.key"]
         .map(|file| machines.path("shared").join(file));
-    let (identity, trusted) = (Some(Pair { certificate, key }), Some(trusted));
+    let identity = Some(Pair { certificate, key });
+    let trusted = Some(trusted);
     let connector =
         Connector::new(&Settings { own: identity, trusted, ..Settings::default() }, &[b"h2"]);
     Dialer::new(move |endpoint| {

@@ -94,8 +94,8 @@ impl Cluster {
         .into();
         command.extend(self.flags.iter().cloned());
         let network = format!("--network={}", self.clients.0);
-        let (published, image) =
-            (format!("--publish=127.0.0.1:{port}:2379"), format!("{image}:{tag}"));
+        let published = format!("--publish=127.0.0.1:{port}:2379");
+        let image = format!("{image}:{tag}");
         let mut arguments = vec![network.as_str(), &published, &image];
         arguments.extend(command.iter().map(String::as_str));
         let _container = Container::run(name.clone(), &arguments);

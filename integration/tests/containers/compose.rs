@@ -134,7 +134,8 @@ fn a_compose_file_scales_a_journal_cluster_down_to_zero_members() {
 
     let all = etcdctl(project.scale(3));
     for (nth, endpoint) in all.endpoints.iter().enumerate() {
-        let (one, key) = (all.to(std::slice::from_ref(endpoint)), format!("k{nth}"));
+        let one = all.to(std::slice::from_ref(endpoint));
+        let key = format!("k{nth}");
         eventually(WAIT_MAX, "a write", || one.try_run(&["put", &key, "v"]));
     }
     assert_eq!(all.run(&["member", "list"]).lines().count(), 3);

@@ -43,7 +43,8 @@ pub(crate) fn image() -> (String, String) {
 
 /// Imports a root file system that `packaging/setup` has built, and returns the image's name.
 pub(crate) fn import(root: &str) -> String {
-    let (file, name) = (installed(&format!("{root}/root.tar")), format!("localhost/etcdd-{root}"));
+    let file = installed(&format!("{root}/root.tar"));
+    let name = format!("localhost/etcdd-{root}");
     let path = "--change=ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
     docker(&["import", path, file.to_str().expect("the path is UTF-8"), &name]);
     name

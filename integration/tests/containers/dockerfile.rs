@@ -12,7 +12,8 @@ const IMAGE: &str = "localhost/etcdd-from-source";
 
 #[test]
 fn an_image_built_from_source_serves_clients() {
-    let (base, pid) = (import("builder"), std::process::id());
+    let base = import("builder");
+    let pid = std::process::id();
     let staged = Container::run(format!("etcdd-rust-{pid}"), &[&base, "mkdir", "/root/.cargo"]);
     docker(&["wait", &staged.0]);
     let sysroot = succeed(Command::new("rustc").arg("--print=sysroot"));
@@ -26,8 +27,8 @@ fn an_image_built_from_source_serves_clients() {
     }
     docker(&["commit", "--change=ENV CARGO_NET_OFFLINE=true", &staged.0, BUILDER]);
 
-    let (builder, base) =
-        (format!("--build-arg=BUILDER={BUILDER}"), format!("--build-arg=BASE={base}"));
+    let builder = format!("--build-arg=BUILDER={BUILDER}");
+    let base = format!("--build-arg=BASE={base}");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let options = ["--build-arg=PROFILE=dev", "--build-arg=ETCDD_COMMIT=test", "--network=none"];
     docker(&[&["build", "--tag", IMAGE, &builder, &base], &options[..], &[source]].concat());

@@ -52,7 +52,8 @@ fn the_rpm_is_installed_upgraded_and_removed_alongside_etcd() {
 fn check(kind: &str, install: &str, remove: &str) {
     let directory =
         env::var("ETCDD_PACKAGES").expect("cargo xtask integration builds the packages");
-    let (volume, image) = (format!("--volume={directory}:/packages:ro"), import("debian"));
+    let volume = format!("--volume={directory}:/packages:ro");
+    let image = import("debian");
     let name = format!("etcdd-{kind}-{}", std::process::id());
     let arguments = ["--init", "--network=none", &volume, &image, "sleep", "infinity"];
     let container = Container::run(name, &arguments);

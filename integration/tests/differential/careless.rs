@@ -71,8 +71,8 @@ fn run(release: &str, seed: u64, steps: usize) {
     let users = [Some("root"), None].into_iter().chain(USERS.map(Some));
     let mut clients: Vec<Client> =
         users.map(|user| cluster.client().with_user(user.map(User))).collect();
-    let (mut generator, mut written) =
-        (RequestGenerator { random: Rng::with_seed(seed), revision: 1 }, 0);
+    let mut generator = RequestGenerator { random: Rng::with_seed(seed), revision: 1 };
+    let mut written = 0;
     for step in 0..steps {
         let is_by_root = step < 25 || generator.random.u8(..8) == 0;
         let (method, message) =
@@ -80,7 +80,8 @@ fn run(release: &str, seed: u64, steps: usize) {
         let client = &mut clients[if is_by_root { 0 } else { generator.random.usize(1..5) }];
         // After an error, the client switches to the next member by itself.
         if client.send(method.path(), &message).is_ok() && method == Method::KvTxn {
-            (written, generator.revision) = (written + 1, generator.revision + 1);
+            written += 1;
+            generator.revision += 1;
             client.switch_member();
         }
     }
@@ -102,7 +103,8 @@ impl RequestGenerator {
         match self.random.u8(..20) {
             0..3 if is_by_root => self.grant(),
             3 if is_by_root => {
-                let (role, (key, range_end)) = (self.role(), self.range());
+                let role = self.role();
+                let (key, range_end) = self.range();
                 let request = AuthRoleRevokePermissionRequest { role, key, range_end };
                 (Method::AuthRoleRevokePermission, request.encode_to_vec())
             }
@@ -147,7 +149,8 @@ impl RequestGenerator {
     }
 
     fn grant(&mut self) -> (Method, Vec<u8>) {
-        let (name, key) = (self.role(), self.key());
+        let name = self.role();
+        let key = self.key();
         let range_end = match self.random.u8(..8) {
             0 => self.range().1,
             1 => Bytes::new(),
@@ -168,12 +171,14 @@ impl RequestGenerator {
         let mut txn = TxnRequest::default();
         if self.random.u8(..4) == 0 {
             let (key, range_end) = self.range();
-            let (result, target) = (self.random.i32(-1..5), self.random.i32(-1..6));
+            let result = self.random.i32(-1..5);
+            let target = self.random.i32(-1..6);
             txn.compare.push(Compare { key, range_end, result, target, ..Compare::default() });
         }
         txn.success.push(op(Request::RequestDeleteRange(self.delete())));
         if self.random.u8(..4) == 0 {
-            let ((key, range_end), limit) = (self.range(), self.number());
+            let (key, range_end) = self.range();
+            let limit = self.number();
             let revision = if self.random.bool() { self.number() } else { self.revision };
             let range = RangeRequest { key, range_end, limit, revision, ..RangeRequest::default() };
             let nested = TxnRequest {
@@ -189,7 +194,8 @@ impl RequestGenerator {
     fn put(&mut self) -> PutRequest {
         let bytes = if self.random.u8(..100) == 0 { 3_000_000 } else { self.random.usize(..3) };
         let lease = if self.random.u8(..8) == 0 { self.number() } else { 0 };
-        let (key, value) = (self.key(), vec![0xff; bytes].into());
+        let key = self.key();
+        let value = vec![0xff; bytes].into();
         PutRequest { key, value, lease, prev_kv: self.random.bool(), ..PutRequest::default() }
     }
 

@@ -123,7 +123,8 @@ impl Reference {
             if ours == theirs || revoked == Some(SHORT_LEASE) && is_gone(ours) != is_gone(theirs) {
                 continue;
             }
-            let (mut left, mut right) = (ours.clone(), theirs.clone());
+            let mut left = ours.clone();
+            let mut right = theirs.clone();
             if let Some(step) = step {
                 // The differences between etcdd and 3.7 also apply to the other reference.
                 let route_differences = route.known_differences(&script.steps[..at]);
@@ -134,7 +135,8 @@ impl Reference {
                 }
             }
             if left != right {
-                let (ours, theirs) = (ours.clone(), theirs.clone());
+                let ours = ours.clone();
+                let theirs = theirs.clone();
                 return Err(Box::new(Difference { at, step: step.cloned(), ours, theirs }));
             }
         }

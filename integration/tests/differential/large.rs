@@ -87,14 +87,16 @@ fn long_keys(first: i64) -> Vec<Step> {
 }
 
 fn put(key: &str, value_len: usize) -> Step {
-    let (key, value) = (key.to_owned().into(), vec![b'v'; value_len].into());
+    let key = key.to_owned().into();
+    let value = vec![b'v'; value_len].into();
     Step::call("KV.Put", &PutRequest { key, value, ..PutRequest::default() })
 }
 
 /// Returns a transaction with two puts, whose size is close to the request size limit.
 fn two_large_puts() -> Step {
     let put = |key: &'static str| {
-        let (key, value) = (key.into(), vec![b'v'; VALUE_LEN * 3 / 4].into());
+        let key = key.into();
+        let value = vec![b'v'; VALUE_LEN * 3 / 4].into();
         let put = PutRequest { key, value, ..PutRequest::default() };
         RequestOp { request: Some(request_op::Request::RequestPut(put)) }
     };

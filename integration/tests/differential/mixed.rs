@@ -63,7 +63,8 @@ fn generated_scripts_with_accounts_leave_equal_states() {
 
 #[test]
 fn a_generated_script_leaves_equal_states_on_a_journal() {
-    let (database, (_, seeds, steps)) = (route::database(), DEFAULT_RUN);
+    let database = route::database();
+    let (_, seeds, steps) = DEFAULT_RUN;
     for seed in crate::seeds_or(0..seeds) {
         let mut cluster = route::prepare_journaled(&database, MEMBERS, &[]);
         cluster.start_all();
@@ -109,7 +110,8 @@ fn run(cluster: Cluster, etcd: &Server, kind: ScriptKind, seed: u64, steps: usiz
         ScriptKind::WithAccounts => Generator::with_accounts(seed, steps, targets),
     };
     let mut session = Session::connect_to(cluster);
-    let (mut count, mut revision) = (0_usize, 0_i64);
+    let mut count = 0_usize;
+    let mut revision = 0_i64;
     while let Some(step) = generator.next_step() {
         let Some(step) = adapt(step, etcd, session.server(), kind) else { continue };
         let result = session.run_step(&step, None);

@@ -85,7 +85,8 @@ fn sorted(headers: &HeaderMap) -> Vec<String> {
 fn describe_messages(mut body: &[u8]) -> Vec<String> {
     let mut messages = Vec::new();
     while body.has_remaining() {
-        let (flag, length) = (body.get_u8(), body.get_u32() as usize);
+        let flag = body.get_u8();
+        let length = body.get_u32() as usize;
         let sent = body.copy_to_bytes(length);
         let plain = match flag {
             1 => GzDecoder::new(&sent[..]).read_to_end(&mut Vec::new()).expect("it is gzip"),
@@ -107,7 +108,8 @@ async fn describe_response(url: &str, path: &str, message: &[u8], headers: Heade
     let (response, mut stream) = sender.send_request(request, false).expect("it is connected");
     stream.send_data(grpc_frame(message, headers), true).expect("the stream is open");
     let (head, mut body) = response.await.expect("the server responds").into_parts();
-    let (mut bytes, never_ends) = (Vec::new(), path.ends_with("/Watch"));
+    let mut bytes = Vec::new();
+    let never_ends = path.ends_with("/Watch");
     let has_body = !head.headers.contains_key("grpc-status");
     while has_body
         && (bytes.is_empty() || !never_ends)
@@ -119,7 +121,8 @@ async fn describe_response(url: &str, path: &str, message: &[u8], headers: Heade
     }
     let trailers =
         if has_body && !never_ends { body.trailers().await.expect("they arrive") } else { None };
-    let (messages, trailers) = (describe_messages(&bytes), trailers.as_ref().map(sorted));
+    let messages = describe_messages(&bytes);
+    let trailers = trailers.as_ref().map(sorted);
     format!("{} {:?} {messages:?} {trailers:?}", head.status, sorted(&head.headers))
 }
 
@@ -131,7 +134,8 @@ fn run<T>(test: impl Future<Output = T>) -> T {
 
 #[test]
 fn headers_trailers_and_compression_are_equal() {
-    let (etcd, member) = (Cluster::start_genuine("3.7", 1, &[]), Cluster::start(1));
+    let etcd = Cluster::start_genuine("3.7", 1, &[]);
+    let member = Cluster::start(1);
     let proxy = Relay::proxy(Server::under_test(), &member.endpoints(), &[]);
     let mut differences = Vec::new();
     for (path, message) in calls() {

@@ -16,7 +16,8 @@ fn member_commands_match_etcd() {
 /// less.
 fn check_learner_commands(side: &ComparisonSide) {
     let urls = "http://127.0.0.1:1,http://127.0.0.2:1";
-    let (b1, m0) = ("b 1=http://127.0.0.1:1,b 1=http://127.0.0.2:1", "m0=PEER");
+    let b1 = "b 1=http://127.0.0.1:1,b 1=http://127.0.0.2:1";
+    let m0 = "m0=PEER";
     let unsorted = "--peer-urls=http://127.0.0.2:1,http://127.0.0.1:1";
     let added = side.run(&["member", "add", "b 1", "--learner", unsorted], "");
     let added = side.normalize(&String::from_utf8_lossy(&added.out));

@@ -132,7 +132,8 @@ fn protobuf_output_matches_etcd() {
         for header in [&mut put.header, &mut get.header, &mut delete.header] {
             let header = header.as_mut().expect("members answer with a header");
             assert!(header.cluster_id != 0 && header.member_id != 0);
-            (header.cluster_id, header.member_id) = (0, 0);
+            header.cluster_id = 0;
+            header.member_id = 0;
         }
         (put, get, delete)
     });

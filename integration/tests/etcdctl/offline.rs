@@ -19,7 +19,8 @@ struct SnapshotFixture {
 
 impl SnapshotFixture {
     fn new() -> Self {
-        let (member, temp_dir) = (Member::start(), TempDir::new().expect("TMPDIR is writable"));
+        let member = Member::start();
+        let temp_dir = TempDir::new().expect("TMPDIR is writable");
         let file = temp_dir.path().join("old.db").display().to_string();
         member.stdout_of(&["put", "/a/kept", "1"]);
         member.stdout_of(&["put", "/a/lost", "22"]);
@@ -54,7 +55,8 @@ fn diff_compares_files_with_clusters_and_with_files() {
     let SnapshotFixture { member, file, temp_dir } = &SnapshotFixture::new();
     let newer = temp_dir.path().join("new.db").display().to_string();
     member.stdout_of(&["snapshot", "save", &newer]);
-    let (removed, added) = ("- /a/lost  [2 B]\n", "+ /a/lost  [2 B]\n");
+    let removed = "- /a/lost  [2 B]\n";
+    let added = "+ /a/lost  [2 B]\n";
     let from_file =
         |rest: &[&str]| member.stdout_of(&[&["diff", "--snapshot", file][..], rest].concat());
     assert_eq!(from_file(&["--to-endpoints", &member.endpoint]), removed);
@@ -160,7 +162,8 @@ fn a_damaged_or_missing_snapshot_is_an_error() {
 #[test]
 fn conflicting_sources_are_rejected_and_the_environment_cannot_select_a_file() {
     let SnapshotFixture { member, file, .. } = &SnapshotFixture::new();
-    let (file, endpoint) = (file.as_str(), member.endpoint.as_str());
+    let file = file.as_str();
+    let endpoint = member.endpoint.as_str();
     for arguments in [
         &["get", "k", "--snapshot", file, "--data-dir", file][..],
         &["get", "k", "--snapshot", file, "--endpoints", endpoint],

@@ -23,7 +23,8 @@ impl TlsFixture {
         let files =
             TempDir::with_prefix("etcdctl-test-").expect("a temporary folder can be created");
         let path = |name: &str| files.path().join(name);
-        let (ours, other) = (Authority::new("ours"), Authority::new("another"));
+        let ours = Authority::new("ours");
+        let other = Authority::new("another");
         fs::write(path("ca.pem"), ours.certificate()).expect("the file can be written");
         fs::write(path("other-ca.pem"), other.certificate()).expect("the file can be written");
         ours.certify(Subject::here("client")).write(files.path(), "client");
@@ -119,7 +120,8 @@ fn a_failed_handshake_is_reported_with_its_reason() {
 
 #[test]
 fn mirrors_and_checks_use_certificates() {
-    let (fixture, source) = (TlsFixture::new(), Member::start());
+    let fixture = TlsFixture::new();
+    let source = Member::start();
     let secured = &fixture.member.endpoint;
     let own = [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")];
     let destination = [("dest-cacert", own[0].1), ("dest-cert", own[1].1), ("dest-key", own[2].1)];

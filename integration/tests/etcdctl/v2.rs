@@ -357,7 +357,8 @@ fn an_added_member_that_has_not_started_is_not_healthy() {
 fn certificates_come_from_flags_and_environment_variables() {
     let mut setup = MemberSetup::new("m0");
     setup.client_url = setup.client_url.replace("http:", "https:");
-    let (directory, issuer) = (setup.dir.path(), Authority::new("ours"));
+    let directory = setup.dir.path();
+    let issuer = Authority::new("ours");
     fs::write(directory.join("ca.pem"), issuer.certificate()).unwrap();
     let hosts = [&*harness::loopback_ip()];
     issuer.certify(Subject { hosts: &hosts, ..Subject::here("both") }).write(directory, "both");

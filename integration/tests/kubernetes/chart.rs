@@ -251,8 +251,8 @@ fn an_upgrade_without_the_statefulset_restarts_no_pod() {
     let cluster = ChartCluster::start();
     cluster.run(&format!("helm install etcd {CHART} --set=insecure=true,replicas=5 --wait"));
     let survivors = "kubectl get pods etcd-1 etcd-2 --output=jsonpath={..containerID}";
-    let (containers, orphan) =
-        (cluster.run(survivors), "kubectl delete statefulset etcd --cascade=orphan");
+    let containers = cluster.run(survivors);
+    let orphan = "kubectl delete statefulset etcd --cascade=orphan";
     let wait_for_three = || {
         let ready = "kubectl get statefulset etcd --output=jsonpath=({.status.readyReplicas})";
         wait_for("(3)", || cluster.attempt(ready));

@@ -153,7 +153,8 @@ impl Kubelet {
     /// Returns a manifest as JSON, with its hash annotation. `kubectl` converts it without a
     /// server.
     fn pod_object(&self, component: &str) -> Value {
-        let (file, annotation) = (manifest(component), self.annotation(component));
+        let file = manifest(component);
+        let annotation = self.annotation(component);
         let convert = format!("annotate --local --output=json --filename={file} {annotation}");
         let text = self.node.run(&self.node.kubectl(&convert));
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))

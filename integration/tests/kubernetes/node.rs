@@ -66,8 +66,10 @@ impl Network {
 
     /// Creates the node with this number, counting from 1. Its files are below `directory`.
     pub(crate) fn node(&self, number: usize, directory: &Path) -> Node {
-        let (name, address) = (format!("cp{number}"), format!("10.77.0.{number}"));
-        let (root, namespaces) = (directory.join(&name), Namespaces::new());
+        let name = format!("cp{number}");
+        let address = format!("10.77.0.{number}");
+        let root = directory.join(&name);
+        let namespaces = Namespaces::new();
         let pid = namespaces.0.pid();
         self.0.script(&format!(
             "ip link add {name} type veth peer name eth0 netns {pid}; \

@@ -45,7 +45,8 @@ fn an_api_server_behind_the_proxy_lists_consistently_from_its_watch_cache() {
 fn start(kubelet: &mut Kubelet) {
     // Each of kubeadm's certificates has a common name, and the proxy refuses to present such a
     // certificate to a member. So the member also trusts a second CA, which signs one without it.
-    let (node, proxy_ca) = (&kubelet.node, Authority::new("proxy-ca"));
+    let node = &kubelet.node;
+    let proxy_ca = Authority::new("proxy-ca");
     let ca = format!("{PKI}/ca.crt");
     node.write(&ca, format!("{}{}", node.read(&ca), proxy_ca.certificate()));
     proxy_ca.certify(Subject::here("")).write(&node.path(PKI), "proxy");

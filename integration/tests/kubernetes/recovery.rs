@@ -41,7 +41,8 @@ fn an_attached_api_server_lists_the_right_objects_after_a_force_and_after_a_rest
     let node = plane.node(0);
     node.run("rm -r /var/lib/etcd");
     node.run(&etcdctl("backup restore /var/lib/backups /run/backup.db"));
-    let (name, url) = (&node.name, format!("https://{}:2380", node.address));
+    let name = &node.name;
+    let url = format!("https://{}:2380", node.address);
     node.run(&etcdutl(&format!(
         "snapshot restore /run/backup.db --data-dir=/var/lib/etcd --name={name} \
          --initial-advertise-peer-urls={url} --initial-cluster={name}={url}"

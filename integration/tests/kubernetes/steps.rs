@@ -97,7 +97,8 @@ impl ControlPlane {
 
     /// Lets kubeadm add a node's member as a learner, and promote it.
     pub(crate) fn join(&mut self, position: usize) {
-        let (first, node) = (self.node(0), self.node(position));
+        let first = self.node(0);
+        let node = self.node(position);
         for file in SHARED_FILES.map(|file| format!("/etc/kubernetes/{file}")) {
             node.write(&file, first.read(&file));
         }

@@ -8,7 +8,8 @@ use integration::{Cluster, Etcdctl, Process, Server, WAIT_MAX, free_address, suc
 
 #[test]
 fn keys_and_leases_migrate_from_kine_and_the_revision_does_not_decrease() {
-    let (database, address) = (Postgres::start(), free_address());
+    let database = Postgres::start();
+    let address = free_address();
     let mut command = Command::new(installed("kine-0.17.8/kine"));
     command.arg(format!("--endpoint={}?sslmode=disable", database.url()));
     command.args(["--metrics-bind-address=0", "--listen-address", &address]);

@@ -61,7 +61,8 @@ fn fill(cluster: &Cluster) {
                 let text: String = (0..256 * VALUE_LEN).map(|_| random.alphanumeric()).collect();
                 for number in 0..KEYS_PER_FILLER {
                     let from = random.usize(..text.len() - VALUE_LEN);
-                    let (key, value) = (format!("large/{filler}/{number}"), &text[from..]);
+                    let key = format!("large/{filler}/{number}");
+                    let value = &text[from..];
                     eventually(WAIT_MAX, "a put", || client.put(&key, &value[..VALUE_LEN]));
                 }
             });

@@ -275,7 +275,8 @@ fn supports_auth(etcd: &Server) -> bool {
 
 /// Writes a CA, and certificates for `member` and `root`. Returns a dialer for root.
 fn write_certificates(directory: &TempDir) -> Dialer {
-    let (ca, trusted) = (Authority::new("an authority"), directory.path().join("ca.pem"));
+    let ca = Authority::new("an authority");
+    let trusted = directory.path().join("ca.pem");
     fs::write(&trusted, ca.certificate()).expect("the file can be written");
     let host = loopback_ip();
     let member = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("member") };

@@ -212,7 +212,8 @@ fn check_rolling_restart(
     let clients = [Tools::installed().etcdctl("3.5.1"), bin_dir.join("etcdctl")]
         .map(|path| Etcdctl { path, endpoints: endpoints.to_vec(), flags: flags.clone() });
     for (nth, member) in members.iter().enumerate() {
-        let (writer, reader) = (&clients[nth % 2], &clients[(nth + 1) % 2]);
+        let writer = &clients[nth % 2];
+        let reader = &clients[(nth + 1) % 2];
         let (status, notify) = services.remove(0).stop();
         assert!(status.success(), "{} ended with {status}", member.name);
         let others = endpoints.iter().filter(|url| **url != member.client_url);

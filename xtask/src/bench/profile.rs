@@ -137,7 +137,9 @@ fn count_calls(counts: &str, functions: &[&str]) -> u64 {
         let is_match = || functions.iter().any(|function| name.starts_with(function));
         *is_counted.entry(number).or_insert_with(is_match)
     };
-    let (mut caller, mut callee, mut calls) = (false, false, 0);
+    let mut caller = false;
+    let mut callee = false;
+    let mut calls = 0;
     for line in counts.lines() {
         if let Some(number) = line.strip_prefix("fn=") {
             caller = lookup(number);
@@ -162,7 +164,8 @@ fn report(lines: &[(u64, String)], load: &str, requests: u64) -> Result<(), Stri
     for (row, function) in ROWS {
         let found = lines.iter().find(|(_, name)| name.contains(function));
         if let Some((count, _)) = found {
-            let (share, each) = (*count as f64 * 100.0 / *total as f64, count / requests);
+            let share = *count as f64 * 100.0 / *total as f64;
+            let each = count / requests;
             println!("| {} | {share:.1} % | {each} |", row.replace("  ", "· "));
         }
     }

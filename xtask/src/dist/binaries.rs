@@ -83,7 +83,8 @@ pub(crate) struct BuiltBinaries {
 impl BuiltBinaries {
     /// Finds the binaries in `dir`, and detects their architecture from the server's ELF header.
     pub(super) fn find(dir: PathBuf) -> Result<Self, String> {
-        let (server, mut header) = (dir.join("etcdd"), [0; 20]);
+        let server = dir.join("etcdd");
+        let mut header = [0; 20];
         let read = File::open(&server).and_then(|mut file| file.read_exact(&mut header));
         read.map_err(|error| io_error("reading", &server, &error))?;
         let machine = u16::from_le_bytes([header[18], header[19]]);
@@ -137,7 +138,8 @@ impl BuiltBinaries {
         to: &Path,
         debug_dir: Option<&Path>,
     ) -> Result<(), String> {
-        let (source, mut strip) = (self.dir.join(binary), objcopy()?);
+        let source = self.dir.join(binary);
+        let mut strip = objcopy()?;
         if let Some(debug_dir) = debug_dir {
             let file = debug_dir.join(format!("{binary}.debug"));
             run_command(objcopy()?.arg("--only-keep-debug").arg(&source).arg(&file))?;

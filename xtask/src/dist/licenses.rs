@@ -68,7 +68,8 @@ pub(crate) fn text(options: &Options, architecture: &Architecture) -> Result<Str
 
 /// Finds the license files of a package, including those of vendored C code.
 fn license_files(package: &Path) -> Result<Vec<PathBuf>, String> {
-    let (mut files, mut dirs) = (Vec::new(), vec![package.to_owned()]);
+    let mut files = Vec::new();
+    let mut dirs = vec![package.to_owned()];
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(&dir).map_err(|error| io_error("reading", &dir, &error))? {
             let entry = entry.map_err(|error| io_error("reading", &dir, &error))?;

@@ -285,7 +285,8 @@ const fn integration(
     binaries: ServerBuild,
     environment: Environment,
 ) -> Step {
-    let (target, server) = (Some(target), Some((binaries, environment)));
+    let target = Some(target);
+    let server = Some((binaries, environment));
     Step::Tests(Tests { selection: PackageSet::DRIVERS, target, filter, server })
 }
 

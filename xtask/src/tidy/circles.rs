@@ -115,7 +115,8 @@ fn reachable_from<'a, N: Ord>(
     graph: &'a BTreeMap<N, BTreeSet<N>>,
     start: &'a N,
 ) -> BTreeSet<&'a N> {
-    let (mut reached, mut pending) = (BTreeSet::new(), vec![start]);
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![start];
     while let Some(node) = pending.pop() {
         pending.extend(graph.get(node).into_iter().flatten().filter(|next| reached.insert(*next)));
     }

@@ -15,7 +15,8 @@ pub(super) fn check(_: &Workspace) -> Vec<Violation> {
 /// Reports the crates and features that `default-members` adds to the build of the binaries. A
 /// missing member is reported by the `suites` check instead, because no suite runs its tests.
 fn extra_builds() -> Result<Vec<String>, String> {
-    let (built, needed) = (features("")?, features("-p etcdd -p etcdd-etcdctl -p etcdd-etcdutl")?);
+    let built = features("")?;
+    let needed = features("-p etcdd -p etcdd-etcdctl -p etcdd-etcdutl")?;
     let describe = |extra| format!("default-members adds {extra} to `cargo build`");
     Ok(built.difference(&needed).map(describe).collect())
 }

@@ -16,7 +16,8 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
 }
 
 fn find_violations(workspace: &Workspace) -> Result<Vec<Violation>, String> {
-    let (metadata, mut violations) = (metadata()?, Vec::new());
+    let metadata = metadata()?;
+    let mut violations = Vec::new();
     for package in &metadata.packages {
         for target in &package.targets {
             let sources = sources(workspace, target);

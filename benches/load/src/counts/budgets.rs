@@ -60,8 +60,8 @@ impl BudgetCheck {
     pub fn run(&self) -> Result<bool, BenchError> {
         let mut budgets = if self.record { BTreeMap::new() } else { self.read()? };
         let (cluster, leader) = start_filled(&self.tested.contender()?, 1, |_| ())?;
-        let (mut member, mut within_budget) =
-            (TracedMember { cluster, leader, script: None }, true);
+        let mut member = TracedMember { cluster, leader, script: None };
+        let mut within_budget = true;
         for &call in RequestKind::value_variants() {
             member.script = None;
             for counter in [Counter::Allocations, Counter::IoCalls] {
@@ -163,7 +163,8 @@ fn retry_until_within_budget(
     budget: f64,
     mut run: impl FnMut() -> Result<(f64, Duration), BenchError>,
 ) -> Result<Option<f64>, BenchError> {
-    let (mut excesses, mut invalid_runs) = (Vec::new(), 0);
+    let mut excesses = Vec::new();
+    let mut invalid_runs = 0;
     while excesses.len() < RUNS_MAX {
         match run() {
             Ok((count, _)) if count <= budget => return Ok(Some(count)),
@@ -186,7 +187,8 @@ mod tests {
             retry_until_within_budget(5.0, || runs.next().unwrap().ok_or(BenchError(String::new())))
                 .ok()
         };
-        let (fast, slow) = (RUN_TIME_MAX, 2 * RUN_TIME_MAX);
+        let fast = RUN_TIME_MAX;
+        let slow = 2 * RUN_TIME_MAX;
         assert_eq!(lowest(&[None, Some(9.0), Some(5.0), Some(1.0)], slow), Some(Some(5.0)));
         assert_eq!(lowest(&[Some(6.0), Some(9.0)], fast), Some(Some(6.0)));
         assert_eq!(lowest(&[Some(6.0), Some(9.0)], slow), Some(None));

@@ -26,7 +26,8 @@ pub(super) struct Instructions(BTreeMap<String, f64>);
 impl Instructions {
     /// Adds the counts from a callgrind profile, divided by the number of requests that it covers.
     pub(super) fn add(&mut self, profile: &str, requests: f64) {
-        let (mut lines, mut owner) = (profile.lines(), OTHERS);
+        let mut lines = profile.lines();
+        let mut owner = OTHERS;
         while let Some(line) = lines.next() {
             if let Some(function) = line.strip_prefix("fn=") {
                 owner = crate_of(function);

@@ -130,7 +130,8 @@ impl RequestScript {
     pub(crate) fn send_group(&mut self) -> Result<(), BenchError> {
         for (position, (cursor, revision)) in self.clients.iter_mut().enumerate() {
             if self.call == RequestKind::Txn {
-                let (key, mut value) = (key(&self.object_prefix, position), vec![0; OBJECT_BYTES]);
+                let key = key(&self.object_prefix, position);
+                let mut value = vec![0; OBJECT_BYTES];
                 cursor.rng.fill(&mut value);
                 let update = write_if_unchanged(&key.into(), *revision, Some(value.into()), 0);
                 self.pool.streams(0).call(TXN, &framed(&update), position as u64);
@@ -153,7 +154,9 @@ impl RequestScript {
     /// Waits until the expected total of responses, watch events and watch confirmations has
     /// arrived.
     fn receive(&mut self, expected: usize) -> Result<(), BenchError> {
-        let (deadline, mut received, mut failure) = (Instant::now() + WAIT_MAX, 0, None);
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut received = 0;
+        let mut failure = None;
         while received < expected && failure.is_none() {
             if Instant::now() >= deadline {
                 return Err(BenchError(format!(

@@ -92,7 +92,8 @@ impl FailoverClients {
 
     /// Sends the requests that are due, and then waits for a response or for the next tick.
     pub(super) fn step(&mut self) -> Result<(), BenchError> {
-        let (pace, now) = (Pace::new(self.start, PER_SECOND), Instant::now());
+        let pace = Pace::new(self.start, PER_SECOND);
+        let now = Instant::now();
         while pace.due(self.tick as u64) <= now {
             self.send(self.tick % self.histories.len());
             if self.tick.is_multiple_of(TICKS_PER_STATUS) {
@@ -100,7 +101,8 @@ impl FailoverClients {
             }
             self.tick += 1;
         }
-        let (mut ended, mut statuses) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut statuses = Vec::new();
         let next = pace.due(self.tick as u64);
         let disconnects = self.pool.poll_with_disconnects(next, &mut |event, _| match event {
             Event::Message { token: STATUS_TOKEN, body } => {
@@ -137,7 +139,8 @@ impl FailoverClients {
     }
 
     fn send(&mut self, client: usize) {
-        let (member, now) = (client / CLIENTS_PER_MEMBER, self.now());
+        let member = client / CLIENTS_PER_MEMBER;
+        let now = self.now();
         let history = &mut self.histories[client];
         if let Some(began) = history.in_flight_since() {
             if now - began < TIMEOUT {

@@ -94,10 +94,12 @@ impl LibraryComparison<'_> {
         }
         let mut runner = Runner::new(Report::new(names(self.contenders), &self.settings()));
         runner.report.tested = self.tested;
-        let (count, interrupted) = (cells.len() * self.rounds, self.interrupted);
+        let count = cells.len() * self.rounds;
+        let interrupted = self.interrupted;
         run_staggered(count, self.overlap.min(count), interrupted, |number, slot| {
             let &(scenario, (role, offset), server, ref results) = &cells[number % cells.len()];
-            let (contender, fault) = (&self.contenders[server], scenario.fault());
+            let contender = &self.contenders[server];
+            let fault = scenario.fault();
             let setup = RoundSetup { contender, members: MEMBERS, fault, slot, interrupted };
             let result = catch_panic(|| scenario.run(setup, offset));
             let text = result.as_ref().map_or_else(BenchError::to_string, LibraryImpact::to_string);
@@ -112,7 +114,8 @@ impl LibraryComparison<'_> {
         check_signals(interrupted)?;
         for (scenario, (role, _), server, results) in cells {
             runner.server = server;
-            let (load, mut rounds) = (format!("{}, {role}", scenario.name()), Vec::new());
+            let load = format!("{}, {role}", scenario.name());
+            let mut rounds = Vec::new();
             for result in results.into_inner() {
                 runner.run_step(&load, |_| result.map(|impact| rounds.push(impact)));
             }
@@ -160,7 +163,8 @@ impl Scenario {
     fn run(self, setup: RoundSetup<'_>, offset: usize) -> Result<LibraryImpact, BenchError> {
         // Variables are dropped in reverse order, so the members exit before their disks are
         // removed.
-        let (link, mut disks) = (setup.fault.create_networks(setup.slot, MEMBERS)?, Vec::new());
+        let link = setup.fault.create_networks(setup.slot, MEMBERS)?;
+        let mut disks = Vec::new();
         let mut cluster = setup.prepare(link.as_ref());
         for member in cluster.members.iter_mut().filter(|_| self == Self::Full) {
             let disk = Disk::temporary();
@@ -172,7 +176,8 @@ impl Scenario {
         let position = (leader + offset) % MEMBERS;
         let (endpoints, _proxy) = self.endpoints(&cluster, position);
 
-        let (runtime, mut go) = (Builder::new_current_thread().enable_all().build()?, None);
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let mut go = None;
         let rust = rust_client::CallRecorder::default();
         if self == Self::FreezeRust {
             let _context = runtime.enter();
@@ -192,7 +197,9 @@ impl Scenario {
             return Err(BenchError("the leader changed before the fault".to_owned()));
         }
 
-        let (member, mut fault, mut active_fault) = (&mut cluster.members[position], now(), None);
+        let member = &mut cluster.members[position];
+        let mut fault = now();
+        let mut active_fault = None;
         let router = || link.as_ref().expect("a cut has its networks");
         match self {
             Self::CutIncoming => router().set(LinkQuality::DOWN, |_, to| to == position),

@@ -97,7 +97,8 @@ impl RoundSetup<'_> {
             Ok(recovered.is_some_and(|at| clients.survivors().all(|client| client.is_stable(at))))
         })?;
 
-        let (end, mut round) = (clients.now(), RoundResult::default());
+        let end = clients.now();
+        let mut round = RoundResult::default();
         for history in clients.survivors() {
             round.survivors.add(history, fault, end);
             round.latencies.extend(history.latencies(fault));
@@ -165,7 +166,8 @@ impl RoundSetup<'_> {
         let mut reader = Client::with_timeout(vec![url.to_owned()], TIMEOUT);
         let mut violations = Vec::new();
         for member in 0..self.members {
-            let (key, possible) = (key(member), clients.of_member(member)[0].possible_versions());
+            let key = key(member);
+            let possible = clients.of_member(member)[0].possible_versions();
             let version = match reader.get(&key, Consistency::Linearizable) {
                 Ok(record) => record.map_or(0, |record| record.version),
                 Err(failure) => {

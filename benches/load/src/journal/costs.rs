@@ -63,7 +63,8 @@ pub(super) fn members(
     measured: Duration,
 ) -> Result<RowResult, BenchError> {
     let (mut servers, objects) = ServerProcesses::start_filled(binary, database, KEYS)?;
-    let (mut result, mut work) = (RowResult::default(), Vec::new());
+    let mut result = RowResult::default();
+    let mut work = Vec::new();
     result.details = format!(
         "\nThe database's work for each of {RATE} requests a second:\n\n\
          | members | transactions | rows | primary's CPU µs | connections | p99, ms |\n\
@@ -72,7 +73,8 @@ pub(super) fn members(
     let send = |mut stub: Stub, number: usize| {
         let objects = Arc::clone(&objects);
         async move {
-            let (key, mut rng) = (objects.key_for_request(number), Rng::with_seed(number as u64));
+            let key = objects.key_for_request(number);
+            let mut rng = Rng::with_seed(number as u64);
             if number.is_multiple_of(2) {
                 objects.update(&mut stub, key, &mut rng).await
             } else {
@@ -84,12 +86,14 @@ pub(super) fn members(
         servers.start(&vec![CLUSTER; size - servers.pids().len()], &[]);
         servers.wait_until_idle()?;
         thread::sleep(FOLLOWER_LAG + COUNTER_LAG);
-        let (before, cpu_before) = (database.stats()?, database.cpu_seconds()?);
+        let before = database.stats()?;
+        let cpu_before = database.cpu_seconds()?;
         let requests =
             open_loop::run(&servers.destination(size), RATE, &StopSignal::after(measured), send)?;
         let cpu_us = (database.cpu_seconds()? - cpu_before) * 1e6;
         thread::sleep(COUNTER_LAG);
-        let (after, outcome) = (database.stats()?, open_loop::outcome(&requests, ..));
+        let after = database.stats()?;
+        let outcome = open_loop::outcome(&requests, ..);
         result.count_failures(&outcome);
         let all = [after.transactions - before.transactions, after.rows - before.rows, cpu_us];
         let each = all.map(|sum| sum / requests.len() as f64);
@@ -116,11 +120,13 @@ pub(super) fn idle(
     rustix::fs::sync();
     // After this wait, the statistics lag equally at both ends of the measurement.
     thread::sleep(COUNTER_LAG * 2);
-    let (before, began) = (database.stats()?, Instant::now());
+    let before = database.stats()?;
+    let began = Instant::now();
     let cpu_before = database.cpu_seconds()?;
     thread::sleep(measured * 2);
     let cpu_seconds = database.cpu_seconds()? - cpu_before;
-    let (after, seconds) = (database.stats()?, began.elapsed().as_secs_f64());
+    let after = database.stats()?;
+    let seconds = began.elapsed().as_secs_f64();
     // Clusters that have crashed would also cause few transactions, so check that all still serve.
     servers.check()?;
     let transactions = (after.transactions - before.transactions) / seconds;

@@ -76,8 +76,8 @@ fn run(
         block_on(async move {
             let stub = destination.connect(1).await?;
             let responses = stub.watch(prefix_watch(NEW_PREFIX, 0)).await.map_err(BenchError)?;
-            let (window_start, stop) =
-                (Instant::now() + WARMUP, StopSignal::after(WARMUP + measured));
+            let window_start = Instant::now() + WARMUP;
+            let stop = StopSignal::after(WARMUP + measured);
             let puts = scope.spawn(move || open_loop::run(destination, RATE, &stop, put));
             let arrivals = receive(responses, window_start + measured + LAST_EVENT_TIMEOUT).await?;
             Ok((window_start, puts.join().expect("the puts do not panic")?, arrivals))
@@ -119,7 +119,8 @@ fn delays(
     puts: impl Iterator<Item = (usize, Instant)>,
     arrivals: &[(usize, Instant)],
 ) -> LoadOutcome {
-    let (mut outcome, mut arrived) = (LoadOutcome::default(), BTreeMap::new());
+    let mut outcome = LoadOutcome::default();
+    let mut arrived = BTreeMap::new();
     for &(number, at) in arrivals {
         if arrived.insert(number, at).is_some() {
             outcome.record_failure(format!("the put {number} has a second event"));
@@ -140,7 +141,8 @@ mod tests {
 
     #[test]
     fn each_put_needs_exactly_one_event() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let puts = || [(1, start), (2, start + second)].into_iter();
         let arrivals = [(0, start), (1, start + second * 2), (2, start + second * 2), (0, start)];
         let all = delays(puts(), &arrivals[..3]);

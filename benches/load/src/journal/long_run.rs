@@ -84,19 +84,22 @@ pub(super) fn measure(
         }
     };
     let destination = servers.destination(servers.pids().len());
-    let (began, stop) = (Instant::now(), StopSignal::after(duration));
+    let began = Instant::now();
+    let stop = StopSignal::after(duration);
     let (tenths, requests) = thread::scope(|scope| {
         let requests = scope.spawn(|| open_loop::run(&destination, RATE, &stop, update));
         let tenths = catch_panic(|| block_on(sample(&destination, database, began, duration)));
         stop.trigger();
         (tenths, requests.join().expect("the updates do not panic"))
     });
-    let (mut tenths, requests) = (tenths?, requests?);
+    let mut tenths = tenths?;
+    let requests = requests?;
     for (tenth, number) in tenths.iter_mut().zip(0_u32..) {
         let period = began + duration * number / 10..began + duration * (number + 1) / 10;
         tenth.p99_ms = open_loop::outcome(&requests, period).latencies.quantile_ms(0.99);
     }
-    let (metrics, details) = (metrics(&tenths), details(&tenths, duration));
+    let metrics = metrics(&tenths);
+    let details = details(&tenths, duration);
     let mut result = RowResult { metrics, details, ..RowResult::default() };
     result.count_failures(&open_loop::outcome(&requests, ..));
     Ok(result)
@@ -129,7 +132,8 @@ async fn sample(
             if next > base {
                 with_timeout(stub.compact(next)).await?;
             }
-            (base, next) = (next, revision);
+            base = next;
+            next = revision;
         }
         if number.is_multiple_of(SAMPLES_PER_TENTH) {
             tenth.checkpoint = database.query_number(CHECKPOINT_BYTES_QUERY)? / MIB;
@@ -189,11 +193,16 @@ mod tests {
 
     #[test]
     fn one_size_spike_misses_the_target_but_one_slow_tenth_is_not_a_trend() {
-        let (state, reported, database, checkpoint, chunks) = (32.0, 50.0, 64.0, 20.0, 41.0);
+        let state = 32.0;
+        let reported = 50.0;
+        let database = 64.0;
+        let checkpoint = 20.0;
+        let chunks = 41.0;
         let mut tenths =
             [TenthStats { state, reported, database, checkpoint, chunks, p99_ms: 4.0 }; 10];
         assert_eq!(values(&tenths), [0.5, 1.0, 4.0]);
-        (tenths[4].database, tenths[9].p99_ms) = (256.0, 40.0);
+        tenths[4].database = 256.0;
+        tenths[9].p99_ms = 40.0;
         assert_eq!(values(&tenths), [2.0, 1.0, 40.0]);
         tenths[8].p99_ms = 12.0;
         assert_eq!(values(&tenths), [2.0, 3.0, 40.0]);

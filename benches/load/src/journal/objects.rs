@@ -68,7 +68,8 @@ impl KeyRevisions {
         number: usize,
         rng: &mut Rng,
     ) -> Result<(), String> {
-        let (key, value) = (Bytes::from(key(PREFIX, number)), random_value(VALUE_BYTES, rng));
+        let key = Bytes::from(key(PREFIX, number));
+        let value = random_value(VALUE_BYTES, rng);
         let txn = write_if_unchanged(&key, self.revision(number), Some(value), 0);
         self.check_update(number, &stub.txn(txn).await?)
     }
@@ -145,7 +146,8 @@ impl ObjectClient {
         number: usize,
         clients: usize,
     ) -> Self {
-        let (objects, rng) = (Arc::clone(objects), Rng::with_seed(number as u64));
+        let objects = Arc::clone(objects);
+        let rng = Rng::with_seed(number as u64);
         Self { objects, operation, position: (number, clients), created: 0, rng }
     }
 
@@ -173,7 +175,8 @@ impl LoadClient for ObjectClient {
 
 /// Builds a put for the key with this number under [`NEW_PREFIX`].
 pub(super) fn put_new_key(number: usize, rng: &mut Rng) -> PutRequest {
-    let (key, value) = (key(NEW_PREFIX, number).into(), random_value(VALUE_BYTES, rng));
+    let key = key(NEW_PREFIX, number).into();
+    let value = random_value(VALUE_BYTES, rng);
     PutRequest { key, value, ..PutRequest::default() }
 }
 
@@ -194,7 +197,8 @@ mod tests {
     }
 
     fn record(number: usize, mod_revision: i64) -> KeyValue {
-        let (key, value) = (key(PREFIX, number).into(), vec![0; VALUE_BYTES].into());
+        let key = key(PREFIX, number).into();
+        let value = vec![0; VALUE_BYTES].into();
         KeyValue { key, value, mod_revision, ..KeyValue::default() }
     }
 

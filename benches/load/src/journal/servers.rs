@@ -64,7 +64,8 @@ impl ServerBinary {
     fn command(&self, setup: &MemberSetup, database: &str, cluster: &str) -> Command {
         match self {
             Self::Etcdd(path) => {
-                let (name, directory) = (&setup.name, setup.data_dir());
+                let name = &setup.name;
+                let directory = setup.data_dir();
                 let mut command = Command::new(path);
                 command.args(member_flags(name, &directory, &setup.client_url, &setup.peer_url));
                 command.args(FLAGS).arg("--consensus=journal");
@@ -135,7 +136,8 @@ impl<'a> ServerProcesses<'a> {
     /// Starts a server for each cluster name, and waits until all of them serve a linearizable get.
     /// kine ignores the names.
     pub(super) fn start(&mut self, clusters: &[&str], flags: &[&str]) {
-        let (first, url) = (self.running.len(), self.database.url());
+        let first = self.running.len();
+        let url = self.database.url();
         for cluster in clusters {
             let setup = MemberSetup::new(&format!("member-{}", self.running.len()));
             let mut command = self.binary.command(&setup, &url, cluster);

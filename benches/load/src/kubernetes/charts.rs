@@ -32,7 +32,8 @@ pub(super) fn draw(report: &Report, samples: &[Sample], interval: Duration) -> O
     for (title, series, unit, scale) in PANELS {
         let line = |system| (system, points(samples, system, series, unit, interval));
         let lines = (0..report.servers.len()).map(line).filter(|(_, points)| !points.is_empty());
-        let (lines, marks) = (lines.collect(), marks.clone().collect());
+        let lines = lines.collect();
+        let marks = marks.clone().collect();
         all.push(Panel { title: title.to_owned(), lines, marks, scale });
     }
     all.retain(|panel| !panel.lines.is_empty());

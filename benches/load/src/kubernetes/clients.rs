@@ -135,7 +135,8 @@ impl SystemClients {
         let pace = Pace::new(self.start, self.scenario.updates_per_second);
         self.watches.pace = Some(pace);
         self.compactor.start_at(self.start);
-        let (mut next, mut next_sample) = (0, self.start + self.scenario.sample_interval());
+        let mut next = 0;
+        let mut next_sample = self.start + self.scenario.sample_interval();
         let end = self.start + self.scenario.duration;
         while Instant::now() < end {
             while pace.due(next) <= Instant::now() && self.updates.in_flight < IN_FLIGHT_MAX {
@@ -273,7 +274,8 @@ impl SystemClients {
             }
             Err(failure) => return self.handle_failure(sent, failure.to_string()),
         };
-        let (outbox, histories) = (&mut self.outbox, &mut self.watches.histories);
+        let outbox = &mut self.outbox;
+        let histories = &mut self.watches.histories;
         match sent.call {
             RequestPurpose::Update(update) => {
                 self.updates.handle_response(update, &response, histories, findings, outbox);
@@ -344,14 +346,16 @@ impl SystemClients {
     fn record_status(&mut self, member: usize, response: &[u8]) {
         if let Some(status) = self.measured.findings.decode::<StatusResponse>("a status", response)
         {
-            let (size, in_use) = (status.db_size as f64, status.db_size_in_use as f64);
+            let size = status.db_size as f64;
+            let in_use = status.db_size_in_use as f64;
             self.send_sample(Some(member), series::DB_BYTES.to_owned(), size);
             self.send_sample(Some(member), series::DB_IN_USE_BYTES.to_owned(), in_use);
         }
     }
 
     fn send_sample(&self, member: Option<usize>, series: String, value: f64) {
-        let (at, system) = (self.start.elapsed(), self.system);
+        let at = self.start.elapsed();
+        let system = self.system;
         let sample = Sample { at, system, member, series, value };
         // The receiver is dropped only if the whole run fails, and `run` reports that error.
         drop(self.messages.send(ThreadMessage::Sample(sample)));

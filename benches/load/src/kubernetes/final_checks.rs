@@ -66,7 +66,8 @@ impl SystemClients {
 
     /// Checks that the store contains exactly the keys that exist according to the watch events.
     fn compare_keys(&mut self, newest: &RangeResponse) {
-        let (keys, findings) = (&self.watches.histories.keys, &mut self.measured.findings);
+        let keys = &self.watches.histories.keys;
+        let findings = &mut self.measured.findings;
         let mut found = 0;
         for kv in &newest.kvs {
             let known = keys.get(&kv.key).copied();
@@ -76,7 +77,8 @@ impl SystemClients {
                 && EXPIRING_PREFIXES.iter().any(|prefix| kv.key.starts_with(prefix));
             if known != Some(kv.mod_revision) && !has_expired {
                 findings.add_violation(|| {
-                    let (key, revision) = (&kv.key, kv.mod_revision);
+                    let key = &kv.key;
+                    let revision = kv.mod_revision;
                     format!("{key:?} has revision {revision}, but {known:?} according to events")
                 });
             }

@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn watchers_must_receive_the_same_changes() {
-        let (mut histories, mut findings) = (WatchHistories::new(1), Findings::default());
+        let mut histories = WatchHistories::new(1);
+        let mut findings = Findings::default();
         let mut receive = |position, change| {
             histories.receive(0, position, change, &mut findings).map_err(|_| ())
         };
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn an_acknowledged_write_without_an_event_is_detected() {
-        let (mut histories, mut findings) = (WatchHistories::new(1), Findings::default());
+        let mut histories = WatchHistories::new(1);
+        let mut findings = Findings::default();
         histories.acknowledge(2, &"a".into(), &mut findings);
         histories.acknowledge(3, &"b".into(), &mut findings);
         histories.receive(0, 0, change(2, "a"), &mut findings).expect("the first");
@@ -210,7 +212,8 @@ mod tests {
 
     #[test]
     fn a_revision_without_an_event_is_detected() {
-        let (mut histories, mut findings) = (WatchHistories::new(2), Findings::default());
+        let mut histories = WatchHistories::new(2);
+        let mut findings = Findings::default();
         histories.receive(0, 0, change(2, "a"), &mut findings).expect("the first");
         histories.receive(1, 0, change(4, "b"), &mut findings).expect("the second");
         assert!(histories.is_complete(2) && !histories.is_complete(4));

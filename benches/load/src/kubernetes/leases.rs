@@ -105,8 +105,10 @@ mod tests {
 
     #[test]
     fn keys_share_a_lease_for_a_while() {
-        let (lifetime, reuse_period) = (Duration::from_secs(60), Duration::from_secs(5));
-        let (mut leases, now) = (LeasePool::new(lifetime, reuse_period), Instant::now());
+        let lifetime = Duration::from_secs(60);
+        let reuse_period = Duration::from_secs(5);
+        let mut leases = LeasePool::new(lifetime, reuse_period);
+        let now = Instant::now();
         assert!(leases.attach(now).is_none());
         assert!(leases.enqueue("a", now).is_some(), "the lease must be requested");
         assert!(leases.enqueue("b", now).is_none(), "the lease was requested before");

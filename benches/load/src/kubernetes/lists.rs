@@ -87,7 +87,8 @@ impl PagedLister {
             self.revision = page.header.unwrap_or_default().revision;
             self.remaining = page.count;
             if self.revision < self.revision_min {
-                let (revision, acknowledged) = (self.revision, self.revision_min);
+                let revision = self.revision;
+                let acknowledged = self.revision_min;
                 findings.add_violation(|| {
                     format!("a list has revision {revision}, but {acknowledged} was acknowledged")
                 });
@@ -97,7 +98,8 @@ impl PagedLister {
             if kv.key < self.from || kv.mod_revision > self.revision {
                 let revision = self.revision;
                 findings.add_violation(|| {
-                    let (key, changed) = (&kv.key, kv.mod_revision);
+                    let key = &kv.key;
+                    let changed = kv.mod_revision;
                     format!("a list of revision {revision} has {key:?} of {changed} out of order")
                 });
             }
@@ -109,7 +111,8 @@ impl PagedLister {
             return;
         }
         if self.remaining != 0 {
-            let (remaining, resource) = (self.remaining, LISTED_PREFIXES[self.resource]);
+            let remaining = self.remaining;
+            let resource = LISTED_PREFIXES[self.resource];
             findings.add_violation(|| format!("a list of {resource} lacks {remaining} objects"));
         }
         self.start_next_list();
@@ -148,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_list_must_be_complete_and_in_order() {
-        let (mut lists, mut findings) = (PagedLister::new(), Findings::default());
+        let mut lists = PagedLister::new();
+        let mut findings = Findings::default();
         lists.handle_response(&page(&["a", "b"], 3, true), &mut findings);
         lists.handle_response(&page(&["c"], 1, false), &mut findings);
         assert_eq!((findings.violations, lists.resource), (0, 1));

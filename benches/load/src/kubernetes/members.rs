@@ -138,7 +138,8 @@ impl MemberMonitor<'_> {
     }
 
     fn send_sample(&self, member: usize, series: &str, value: f64) {
-        let (at, series) = (self.start.elapsed(), series.to_owned());
+        let at = self.start.elapsed();
+        let series = series.to_owned();
         let sample = Sample { at, system: self.system, member: Some(member), series, value };
         // The receiver is dropped only if the whole run fails, and `run` reports that error.
         drop(self.messages.send(ThreadMessage::Sample(sample)));

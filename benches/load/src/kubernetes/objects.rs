@@ -154,7 +154,8 @@ impl Objects {
         let pods = (0..PODS).map(|n| format!("/registry/pods/team-{:02}/pod-{n:05}", n % 50));
         objects.pods = objects.add(ObjectKind::Pod, pods);
         let others = (0..OTHER_RESOURCES.len() * OBJECTS_PER_OTHER_RESOURCE).map(|n| {
-            let (name, n) = (OTHER_RESOURCES[n % OTHER_RESOURCES.len()], n / OTHER_RESOURCES.len());
+            let name = OTHER_RESOURCES[n % OTHER_RESOURCES.len()];
+            let n = n / OTHER_RESOURCES.len();
             format!("/registry/{name}/team-{n:02}/object")
         });
         objects.others = objects.add(ObjectKind::Other, others);
@@ -176,7 +177,8 @@ impl Objects {
 
     /// Chooses the object that the n-th update writes. The object has no update in flight.
     pub(super) fn choose(&mut self, n: u64) -> usize {
-        let (tens, digit) = (n / 10, n % 10);
+        let tens = n / 10;
+        let digit = n % 10;
         let chosen = match digit {
             0..=3 => {
                 let leases = self.node_leases.clone();

@@ -55,7 +55,8 @@ impl Samples {
         let member = member.map_or_else(String::new, |member| format!("m{member}"));
         // A series name can include an error message, which may contain commas and quotes.
         let series = series.replace('"', "'");
-        let (seconds, system) = (at.as_secs_f64(), &self.systems[*system]);
+        let seconds = at.as_secs_f64();
+        let system = &self.systems[*system];
         writeln!(self.file, "{seconds:.1},{system},{member},\"{series}\",{value}")?;
         self.all.push(sample);
         Ok(())

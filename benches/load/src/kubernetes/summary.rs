@@ -19,7 +19,8 @@ pub(super) fn report(
     samples: &[Sample],
     measured: &[ClientResults],
 ) -> Report {
-    let (seconds, rate) = (scenario.duration.as_secs_f64(), scenario.updates_per_second);
+    let seconds = scenario.duration.as_secs_f64();
+    let rate = scenario.updates_per_second;
     let settings =
         format!("{} minutes, {rate} updates a second, {MEMBERS} members", seconds / 60.0);
     let mut report = Report::new(servers, &settings);

@@ -128,7 +128,8 @@ impl Updater {
         };
         let mut lease_id = 0;
         if let Some(leases) = leases {
-            let (kind, now) = (object.kind, Instant::now());
+            let kind = object.kind;
+            let now = Instant::now();
             let Some(lease) = leases.attach(now) else {
                 if let Some(request) = leases.enqueue(update, now) {
                     outbox.push(
@@ -171,7 +172,8 @@ impl Updater {
         let object = &mut self.objects.all[update.object];
         let key = object.key.clone();
         if update.expected_revision != object.revision && !object.is_uncertain {
-            let (known, expected) = (object.revision, update.expected_revision);
+            let known = object.revision;
+            let expected = update.expected_revision;
             findings.add_violation(|| {
                 format!("{key:?} has revision {known}, but an update that expected {expected} won")
             });
@@ -217,7 +219,9 @@ impl Updater {
         let is_explained = object.is_uncertain || has_expired;
         // If the object still has the expected revision, the update should have succeeded.
         if (current != object.revision && !is_explained) || current == update.expected_revision {
-            let (key, known, expected) = (&object.key, object.revision, update.expected_revision);
+            let key = &object.key;
+            let known = object.revision;
+            let expected = update.expected_revision;
             findings.add_violation(|| {
                 format!(
                     "{key:?}: the last acknowledged write has revision {known}, the update \
@@ -241,7 +245,8 @@ impl Updater {
 
     fn finish_update(&mut self, update: &Update, is_uncertain: bool) {
         let object = &mut self.objects.all[update.object];
-        (object.is_in_flight, object.is_uncertain) = (false, is_uncertain);
+        object.is_in_flight = false;
+        object.is_uncertain = is_uncertain;
         self.in_flight -= 1;
     }
 

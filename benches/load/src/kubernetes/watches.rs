@@ -187,7 +187,8 @@ impl Watches {
         if response.compact_revision == 0 {
             return findings.add_error(format!("watch canceled: {}", response.cancel_reason));
         }
-        let (from, compacted) = (watch.next_revision, response.compact_revision);
+        let from = watch.next_revision;
+        let compacted = response.compact_revision;
         findings.add_violation(|| {
             let prefix = &self.prefixes[prefix];
             format!("{prefix}: cannot watch from revision {from}: compacted up to {compacted}")

@@ -26,7 +26,8 @@ pub(super) struct MatrixCell {
 /// combination differ only in that.
 pub(super) fn name(combination: Combination, members: usize, plan: &Plan) -> String {
     let far = if plan.settings == [Setting::BadLink] { ", far apart" } else { "" };
-    let (name, members) = (combination.name(), plural(members, "member"));
+    let name = combination.name();
+    let members = plural(members, "member");
     dashed(&format!("{name}, {members}, {} keys{far}", plan.keys_max))
 }
 

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn each_goal_is_evaluated_independently() {
-        let (good, bad) = (measurement(49, 512 << 20), measurement(50, (512 << 20) + 1));
+        let good = measurement(49, 512 << 20);
+        let bad = measurement(50, (512 << 20) + 1);
         let missed = |own: &NeighbourResult, kind, reference| {
             let is_missed =
                 |metric: &Metric| metric.2.is_met(reference, Some(metric.1)) == Some(false);

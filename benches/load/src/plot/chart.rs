@@ -80,7 +80,8 @@ pub(crate) fn colour(servers: &[String], server: usize) -> RGBColor {
 pub(crate) fn panels(title: &str, servers: &[String], panels: &[Panel]) -> Option<String> {
     grid(title, servers, panels, |area, panel| {
         let points = || panel.lines.iter().flat_map(|(_, points)| points);
-        let (x, y) = (span(points().map(|point| point.0)), span(points().map(|point| point.1)));
+        let x = span(points().map(|point| point.0));
+        let y = span(points().map(|point| point.1));
         match panel.scale {
             Scale::Linear => panel.draw(area, servers, 0.0..x.end, 0.0..y.end),
             Scale::BothLogarithmic => panel.draw(area, servers, log_axis(x), log_axis(y)),
@@ -101,7 +102,8 @@ pub(crate) fn scatters(title: &str, servers: &[String], panels: &[Scatter]) -> O
         mesh.max_light_lines(0).x_labels(6).x_label_formatter(&tick_label);
         mesh.y_label_formatter(&tick_label).draw()?;
         for dot in &panel.dots {
-            let (at, colour) = ((dot.x, dot.y.max(y.start)), colour(servers, dot.server));
+            let at = (dot.x, dot.y.max(y.start));
+            let colour = colour(servers, dot.server);
             if dot.is_cross {
                 chart.plotting_area().draw(&Cross::new(at, 4_i32, colour))?;
             } else {
@@ -133,7 +135,8 @@ where
             .draw()?;
         for (row, Bar { name, span, label, colour }) in (0..).zip(bars) {
             area.draw_text(name, &FONT.into(), (10, row * BAR_HEIGHT as i32 + 3))?;
-            let (top, bottom) = (f64::from(row) + 0.15, f64::from(row) + 0.85);
+            let top = f64::from(row) + 0.15;
+            let bottom = f64::from(row) + 0.85;
             let bar = Rectangle::new([(span.start, top), (span.end, bottom)], colour.filled());
             chart.plotting_area().draw(&bar)?;
             let label = EmptyElement::at((span.end, top)) + Text::new(label.clone(), (4, 1), FONT);

@@ -14,7 +14,8 @@ fn report() -> Report {
         report.add(server, &case, &[Metric("per second", value, Goal::Rate)]);
         report.add_histogram(server, case.clone(), &latencies);
     }
-    let (longest_ms, marks) = (vec![3.0; 50], vec![("compaction", 2.0)]);
+    let longest_ms = vec![3.0; 50];
+    let marks = vec![("compaction", 2.0)];
     report.timelines.push(LatencyTimeline { case, server: 1, longest_ms, marks });
     report
 }

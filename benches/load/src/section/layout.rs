@@ -27,7 +27,8 @@ impl ParsedReports {
     /// Adds the named metrics from a printed report. Returns whether the report has any of them, or
     /// has a table in another format.
     pub(super) fn add(&mut self, report: &str, metrics: &[String]) -> bool {
-        let (known, mut has_table) = (self.rows.len(), false);
+        let known = self.rows.len();
+        let mut has_table = false;
         let cells = |line: &str| -> Vec<String> {
             line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()
         };
@@ -133,7 +134,8 @@ mod tests {
             report.add(server, &LoadCase::new("put", None), &metrics);
         }
         report.failures.push("get".into());
-        let (mut parsed, metrics) = (ParsedReports::default(), ["ms".to_owned()]);
+        let mut parsed = ParsedReports::default();
+        let metrics = ["ms".to_owned()];
         assert!(!ParsedReports::default().add(&report.markdown(), &["seconds".to_owned()]));
         assert!(parsed.add(&report.markdown(), &metrics));
         assert_eq!(

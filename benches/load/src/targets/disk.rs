@@ -12,7 +12,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// Writes a temporary file of this size sequentially, syncs it once, and returns the duration in
 /// seconds.
 pub(super) fn seconds_to_write(bytes: u64) -> io::Result<f64> {
-    let (mut file, mut chunk) = (tempfile::tempfile()?, vec![0; CHUNK_BYTES as usize]);
+    let mut file = tempfile::tempfile()?;
+    let mut chunk = vec![0; CHUNK_BYTES as usize];
     fastrand::Rng::with_seed(1).fill(&mut chunk);
     let began = Instant::now();
     for offset in (0..bytes).step_by(chunk.len()) {

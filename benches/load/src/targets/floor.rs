@@ -77,7 +77,8 @@ pub(super) struct FloorCluster {
 
 impl FloorCluster {
     pub(super) fn start(size: usize) -> Result<Self, BenchError> {
-        let (binary, directory) = (env::current_exe()?, TempDir::with_prefix("etcdd-floor-")?);
+        let binary = env::current_exe()?;
+        let directory = TempDir::with_prefix("etcdd-floor-")?;
         let spawn = |number: usize, role: String| {
             let file = format!("--file={}", directory.path().join(number.to_string()).display());
             Process::spawn(Command::new(&binary).arg("floor").arg(file).arg(role), None)

@@ -77,7 +77,8 @@ impl LoadRunner {
             });
             (self.send_load(row), profile.join().expect("the profile does not panic"))
         });
-        let (metrics, profile) = (metrics?, profile?);
+        let metrics = metrics?;
+        let profile = profile?;
         let with_breakdown = |metric @ Metric(name, time, _)| {
             let breakdown = if name == SERVERS_CPU { profile.break_down(time) } else { Vec::new() };
             [metric].into_iter().chain(breakdown)
@@ -148,7 +149,8 @@ impl LoadRunner {
             stop.trigger();
             (began, puts.join().expect("the puts do not panic"))
         });
-        let (began, puts) = (began?, puts?);
+        let began = began?;
+        let puts = puts?;
         busy.merge(open_loop::outcome(&puts, began..began + busy.measured));
         Ok((open_loop::outcome(&puts, began - baseline..began), busy))
     }

@@ -158,7 +158,8 @@ impl<'a> ServerRun<'a> {
     }
 
     fn runner(&mut self) -> LoadRunner {
-        let (endpoints, pids) = (leader_first(&mut self.cluster), self.pids.clone());
+        let endpoints = leader_first(&mut self.cluster);
+        let pids = self.pids.clone();
         LoadRunner { endpoints, pids, keys: self.keys, options: self.options }
     }
 
@@ -177,7 +178,8 @@ impl<'a> ServerRun<'a> {
         let outcome = self.runner().run(page, PAGE_CLIENTS)?;
         let mut metrics = throughput_metrics(&outcome, 30.0, Goal::Cost);
         let directory = &self.cluster.members[0].data_dir;
-        let (all, engine) = (directory_bytes(directory)?, engine_bytes(&directory.join("member"))?);
+        let all = directory_bytes(directory)?;
+        let engine = engine_bytes(&directory.join("member"))?;
         metrics.push(Metric("data directory, MiB", all as f64 / MIB, Goal::Lower(1.0)));
         metrics.push(Metric("engine's files, MiB", engine as f64 / MIB, Goal::Lower(1.0)));
         Ok(metrics)
@@ -230,7 +232,8 @@ impl<'a> ServerRun<'a> {
         // once, so that both restores start with it cached.
         io::copy(&mut File::open(&file)?, &mut io::sink())?;
         rustix::fs::sync();
-        let (cpu_before, began) = (cpu_with_children(process::id())?, Instant::now());
+        let cpu_before = cpu_with_children(process::id())?;
+        let began = Instant::now();
         run_tool(&mut member.restore_command(
             &self.binaries.etcdutl,
             &file,

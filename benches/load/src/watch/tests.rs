@@ -75,7 +75,8 @@ fn created_watches_are_counted() {
 
 #[test]
 fn each_run_watches_its_own_prefix() {
-    let (first, second) = (prefix(), prefix());
+    let first = prefix();
+    let second = prefix();
     assert_ne!(first, second);
     let end = prefix_end(&first);
     assert!(

@@ -185,7 +185,8 @@ impl Connection {
         match header.kind {
             kind::DATA => self.process_data(header, unpadded()?, on_event),
             kind::HEADERS if self.partial_headers.is_none() => {
-                let (ends, block) = (header.has(flag::END_STREAM), unpadded()?);
+                let ends = header.has(flag::END_STREAM);
+                let block = unpadded()?;
                 if header.has(flag::END_HEADERS) {
                     return self.process_headers(header.stream, ends, block, on_event);
                 }

@@ -172,7 +172,8 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
         rows.push([id, machine.name.clone(), "none".into(), state.into()]);
     }
     let (table, json_rows) = tabulate(["ID", "NAME", "ROLE", "STATE"], &rows);
-    let (voter_count, next_step) = (count_voters(&members), next_step(&registry, &members));
+    let voter_count = count_voters(&members);
+    let next_step = next_step(&registry, &members);
     let Registry { voters: target_voters, names, .. } = &registry;
     let names_note = if names.is_empty() { String::new() } else { format!(", among {names:?}") };
     let json = json!({
@@ -245,7 +246,8 @@ fn configure(
     is_pending: fn(&Registry, &[MemberStatus]) -> bool,
 ) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("autopilot set accepts no arguments")?;
-    let (flags, voters) = (&call.flags, u32::try_from(call.flags.int("voters")).unwrap_or(0));
+    let flags = &call.flags;
+    let voters = u32::try_from(call.flags.int("voters")).unwrap_or(0);
     if voters == 0 && (flags.is_set("voters") || !flags.is_set("members")) {
         return Err(CliFailure::bad_arguments(
             "autopilot set needs a positive --voters, or --members",
@@ -259,7 +261,8 @@ fn configure(
         names: names
     });
     call_rpc(call, async |client| client.autopilot_configure(request).await)?;
-    let (started, timeout) = (Instant::now(), flags.duration("wait"));
+    let started = Instant::now();
+    let timeout = flags.duration("wait");
     while !timeout.is_zero() {
         // Errors are retried too, because the endpoint may be a member that is being removed.
         let failure = match fetch_cluster(call) {
@@ -297,7 +300,8 @@ fn events(call: &CommandCall) -> Result<(), CliFailure> {
 fn drain(call: &CommandCall) -> Result<(), CliFailure> {
     let [id_or_name] =
         call.exact_arguments("member drain expects one argument <member_id | name>")?;
-    let (id_or_name, undo) = (text(id_or_name), call.flags.bool("undo"));
+    let id_or_name = text(id_or_name);
+    let undo = call.flags.bool("undo");
     let mut members =
         call_rpc(call, async |client| client.members(Consistency::Serializable).await)?.members;
     members.retain(|candidate| {
@@ -311,10 +315,8 @@ fn drain(call: &CommandCall) -> Result<(), CliFailure> {
     };
     let request = message!(DrainRequest { member: member.id, undo: undo });
     call_rpc(call, async |client| client.member_drain(request).await)?;
-    let (id, result) = (
-        format!("{:x}", member.id),
-        if undo { "serves again" } else { "is drained, and can be stopped" },
-    );
+    let id = format!("{:x}", member.id);
+    let result = if undo { "serves again" } else { "is drained, and can be stopped" };
     print_output(call, &format!("Member {id} {result}"), &json!({ "id": id, "drained": !undo }))
 }
 

@@ -81,7 +81,8 @@ const TIME: Flag = Flag::new(
 );
 
 pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
-    let (store, retention) = (open_store_from_argument(call, "save")?, retention(call)?);
+    let store = open_store_from_argument(call, "save")?;
+    let retention = retention(call)?;
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
     let options =
@@ -92,7 +93,8 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let store = store.with_recipients(
         Recipients::parse(flags.strings("encrypt-to")).map_err(CliFailure::bad_arguments)?,
     );
-    let (client, mut progress) = (call.client()?, DownloadProgress::new());
+    let client = call.client()?;
+    let mut progress = DownloadProgress::new();
     let saving = backup::save(&client, &store, options, move |download| progress.show(download));
     let saved = run_interruptible(call, async { Ok(saving.await) })?;
     if let Err(error) = &saved
@@ -127,7 +129,8 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
 
 pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
     let store = open_store_from_argument(call, "list")?;
-    let (mut outcome, backups) = (Ok(()), run_interruptible(call, backup::list(&store))?);
+    let mut outcome = Ok(());
+    let backups = run_interruptible(call, backup::list(&store))?;
     let overview = call.block_on(backup::overview(&store))?.unwrap_or_else(|error| {
         eprintln!("Warning: holds are not shown: {error}");
         StoreOverview::default()
@@ -153,7 +156,8 @@ pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
 
 pub(crate) fn prune(call: &CommandCall) -> Result<(), CliFailure> {
     let store = open_store_from_argument(call, "prune")?;
-    let (retention, releases_holds) = (retention(call)?, call.flags.bool("new-cluster"));
+    let retention = retention(call)?;
+    let releases_holds = call.flags.bool("new-cluster");
     if !releases_holds && retention.is_none() {
         return Err(CliFailure::bad_arguments(
             "backup prune needs --keep or --keep-for, or --new-cluster",
@@ -185,7 +189,8 @@ pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
         options.hash_check = Some((&has_hash, "--skip-hash-check"));
     }
     let restored = run_interruptible(call, backup::restore(&store, path(file), options))?;
-    let (number, revision) = (restored.backup.number, restored.revision);
+    let number = restored.backup.number;
+    let revision = restored.revision;
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let unknown_leases = restored.unknown_leases;
     if unknown_leases > 0 {
@@ -209,7 +214,8 @@ pub(crate) fn verify(call: &CommandCall) -> Result<(), CliFailure> {
             restore_point(call)?,
         ),
     )?;
-    let (number, revision) = (restored.backup.number, restored.revision);
+    let number = restored.backup.number;
+    let revision = restored.revision;
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let comparison =
         if hash_compared { "equal to the cluster's" } else { "the cluster's is unknown" };
@@ -270,7 +276,8 @@ fn print_list_entry(
     corruption_reporters: &[&Manifest],
 ) -> Result<(), CliFailure> {
     let is_suspect = corruption_reporters.iter().any(|later| backup.is_distrusted_by(later));
-    let (mut simple, mut json) = (describe(backup), backup.to_json());
+    let mut simple = describe(backup);
+    let mut json = backup.to_json();
     for (applies, label, field) in [
         (overview.is_held(backup), "held", "held"),
         (is_suspect, "from a corrupt or repaired member", "suspect"),
@@ -322,7 +329,8 @@ fn print_output(call: &CommandCall, simple: String, json: String) -> Result<(), 
 
 fn describe(backup: &Manifest) -> String {
     let Manifest { number, time, oldest_revision, revision, .. } = backup;
-    let (size, kind) = (format_size(backup.bytes), backup.describe_kind());
+    let size = format_size(backup.bytes);
+    let kind = backup.describe_kind();
     let kind = format!("{kind}{}", if backup.recipients().is_empty() { "" } else { ", encrypted" });
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
 }

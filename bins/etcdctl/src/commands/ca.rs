@@ -175,7 +175,8 @@ fn collect_leaks(
     status: &CaStatusResponse,
     request: &mut CaRotateRequest,
 ) -> Result<(), CliFailure> {
-    let (flags, nothing_leaked) = (&call.flags, call.flags.bool("nothing-leaked"));
+    let flags = &call.flags;
+    let nothing_leaked = call.flags.bool("nothing-leaked");
     [request.lost_machines, request.leaked_recipients, request.new_recipients] =
         LEAK_FLAGS.map(|name| flags.strings(name).to_vec());
     let set_flags = Vec::from_iter(LEAK_FLAGS.into_iter().filter(|name| flags.is_set(name)));

@@ -85,7 +85,8 @@ fn load_size(call: &CommandCall) -> Result<LoadSize, CliFailure> {
 /// Prepares a load test, and fails if `--prefix` already contains keys. The error message suggests
 /// a command, which it wraps in `quote_mark`.
 fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure> {
-    let (client, prefix) = (call.client()?, call.flags.string("prefix"));
+    let client = call.client()?;
+    let prefix = call.flags.string("prefix");
     let timeout = call.settings()?.command_timeout;
     call.block_on(LoadTest::prepare(&client, prefix, timeout))?.map_err(|error| match error {
         CheckError::PrefixInUse(_) => CliFailure::invalid_input(format!(
@@ -107,7 +108,8 @@ async fn run_load(load_test: &LoadTest, load: Load) -> Result<LoadResults, CliFa
     }
     let mut running = load_test.start(load).await?;
     let mut signals = ShutdownSignals::new()?;
-    let (mut bar, mut redraw) = (ProgressBar::new(running.total()), interval(progress::INTERVAL));
+    let mut bar = ProgressBar::new(running.total());
+    let mut redraw = interval(progress::INTERVAL);
     loop {
         let tick = tokio::select! {
             result = running.finish() => {

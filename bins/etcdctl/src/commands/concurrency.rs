@@ -29,11 +29,13 @@ pub(crate) fn elect(call: &CommandCall) -> Result<(), CliFailure> {
     let reject = |message| Err(CliFailure::bad_arguments(message));
     match (call.arguments(), call.flags.bool("listen")) {
         ([name], true) => {
-            let (client, printer) = (call.client()?, call.printer()?);
+            let client = call.client()?;
+            let printer = call.printer()?;
             call.block_on(observe(&client, name, printer))?
         }
         ([name, value], false) => {
-            let (client, printer) = (call.client()?, call.printer()?);
+            let client = call.client()?;
+            let printer = call.printer()?;
             call.block_on(campaign(&client, name, value, printer))?
         }
         ([_], false) => reject("no proposal argument but -l not set"),
@@ -48,7 +50,8 @@ pub(crate) fn lock(call: &CommandCall) -> Result<(), CliFailure> {
         return Err(CliFailure::bad_arguments(message));
     };
     let ttl_s = Some(call.flags.int("ttl")).filter(|ttl| *ttl > 0).unwrap_or(DEFAULT_TTL_S);
-    let (client, printer) = (call.client()?, call.printer()?);
+    let client = call.client()?;
+    let printer = call.printer()?;
     if command.is_empty() {
         return call.block_on(hold_lock(&client, name, ttl_s, printer))?;
     }

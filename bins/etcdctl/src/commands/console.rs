@@ -26,7 +26,8 @@ pub(crate) fn console(call: &CommandCall) -> Result<(), CliFailure> {
         CliFailure::bad_arguments(format!("--listen={address} is not an IP address with a port"))
     })?;
     let server = call.block_on(LocalConsole::listen(address))??;
-    let (client, settings) = (call.client()?, call.settings()?);
+    let client = call.client()?;
+    let settings = call.settings()?;
     let user = user(settings)?;
     call.block_on(async {
         let source = match &settings.offline {

@@ -115,7 +115,8 @@ fn revoke_token(call: &CommandCall) -> Result<(), CliFailure> {
 
 fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     let [user] = call.exact_arguments("cert issue expects one argument <user>")?;
-    let (user, flags) = (exact_name(user)?, &call.flags);
+    let user = exact_name(user)?;
+    let flags = &call.flags;
     let paths = file_paths(call, user);
     if flags.string("dir").is_empty() {
         return Err(CliFailure::bad_arguments("--dir is empty"));
@@ -126,8 +127,8 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         retry_at_voter(&client, async |voter| voter.cert_issue(request.clone()).await).await
     })?;
     // The PEM is empty if a renewal is not due yet.
-    let (record, is_new) =
-        (issued.certificate.clone().unwrap_or_default(), !issued.certificate_pem.is_empty());
+    let record = issued.certificate.clone().unwrap_or_default();
+    let is_new = !issued.certificate_pem.is_empty();
     let write_result = write_files(&paths, &issued, (!request.is_renewal).then_some(&key));
     // Do not leave a valid certificate behind if its files could not be written.
     if write_result.is_err() && is_new {
@@ -155,7 +156,8 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         );
     }
     let expires = if issued.ca_expires > 0 { issued.ca_expires } else { record.expires };
-    let (serial, expires) = (record.serial, format_time(expires));
+    let serial = record.serial;
+    let expires = format_time(expires);
     let note = if is_new { "" } else { ", and needs no renewal yet" };
     let simple = format!(
         "Certificate {serial} is valid until {expires}{note}\nauthority:   {ca_file}\n\

@@ -29,7 +29,8 @@ pub(crate) const RUN: Run =
 
 fn run(call: &CommandCall) -> Result<(), CliFailure> {
     call.exact_arguments::<0>("doctor accepts no arguments")?;
-    let (mut options, ignored) = (options(call)?, ignored_checks(call)?);
+    let mut options = options(call)?;
+    let ignored = ignored_checks(call)?;
     let settings = call.settings()?;
     if !matches!(settings.format, OutputFormat::Json | OutputFormat::Simple) {
         return Err(CliFailure::bad_feature("doctor supports the output formats simple and json"));

@@ -85,7 +85,8 @@ pub(crate) fn hashkv(call: &CommandCall) -> Result<(), CliFailure> {
     let mut hashes = Vec::new();
     let mut failure = None;
     for endpoint in endpoints(call)? {
-        let (client, revision) = (call.client_at(&endpoint)?, call.flags.int("rev"));
+        let client = call.client_at(&endpoint)?;
+        let revision = call.flags.int("rev");
         let result = if call.flags.bool("cached") {
             call.try_request(client.cached_hash(revision))
         } else {

@@ -15,7 +15,8 @@ pub(super) fn check_grants(
     call: &CommandCall,
     request: &CertIssueRequest,
 ) -> Result<(), CliFailure> {
-    let (flags, reject) = (&call.flags, |reason: &str| Err(CliFailure::bad_arguments(reason)));
+    let flags = &call.flags;
+    let reject = |reason: &str| Err(CliFailure::bad_arguments(reason));
     let [prefixes, roles] = ["prefix", "role"].map(|name| flags.strings(name));
     if flags.is_set("prefix") && (prefixes.is_empty() || prefixes.iter().any(String::is_empty)) {
         return reject("an empty --prefix would allow all keys; use --role root");
@@ -61,7 +62,8 @@ pub(super) fn check_granted(call: &CommandCall, user: &str) -> Result<(), CliFai
         return Ok(());
     }
     let is_granted = call_rpc(call, async |client| {
-        let (user_roles, mut permissions) = (roles_of(&client, user).await?, Vec::new());
+        let user_roles = roles_of(&client, user).await?;
+        let mut permissions = Vec::new();
         for role in user_roles.iter().filter(|role| *role != ROOT) {
             permissions.extend(client.role(role).await?.perm);
         }

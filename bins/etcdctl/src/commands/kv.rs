@@ -89,7 +89,8 @@ const CANCEL_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) fn get(call: &CommandCall) -> Result<(), CliFailure> {
     let flags = &call.flags;
-    let (get, time) = (parse_get(flags)?, TimeFlag::read(call, "")?);
+    let get = parse_get(flags)?;
+    let time = TimeFlag::read(call, "")?;
     let format = call.settings()?.format;
     if flags.bool("count-only") && format != OutputFormat::Fields {
         return Err(CliFailure::bad_arguments("--count-only is only for `--write-out=fields`"));
@@ -174,8 +175,8 @@ pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
     }
     let bounds = |field: &str| {
         let name = field.to_ascii_lowercase();
-        let (min, max) =
-            (flags.int(&format!("min-{name}-rev")), flags.int(&format!("max-{name}-rev")));
+        let min = flags.int(&format!("min-{name}-rev"));
+        let max = flags.int(&format!("max-{name}-rev"));
         if max > 0 && min > max {
             let message = format!("getMin{field}Rev(={min}) > getMax{field}Rev(={max})");
             return Err(CliFailure::bad_feature(message));
@@ -290,7 +291,8 @@ fn conflicting_flags(a: &str, b: &str) -> CliFailure {
 
 /// Returns the field to sort by, and the sort order if `--order` is set.
 fn parse_sort(flags: &ParsedArgs) -> Result<(SortBy, Option<Order>), CliFailure> {
-    let (by, order) = (flags.string("sort-by"), flags.string("order"));
+    let by = flags.string("sort-by");
+    let order = flags.string("order");
     let sort_order = match &*order.to_ascii_uppercase() {
         "" => None,
         "ASCEND" => Some(Order::Ascending),

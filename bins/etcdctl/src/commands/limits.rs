@@ -70,13 +70,15 @@ static LIMIT_FLAGS: [Flag; 3] = [
 
 fn set_quota(call: &CommandCall) -> Result<(), CliFailure> {
     let prefix = prefix(call, "set")?;
-    let (bytes, keys) = (size_flag(call, "bytes")?, count_flag(call, "keys", 0)?);
+    let bytes = size_flag(call, "bytes")?;
+    let keys = count_flag(call, "keys", 0)?;
     if bytes.or(keys).is_none() {
         return Err(CliFailure::bad_arguments("quota set needs --bytes or --keys"));
     }
     let quotas = limits_to_keep(call, [bytes, keys])?.quotas;
     let kept = quotas.into_iter().find(|quota| quota.prefix == prefix).unwrap_or_default();
-    let (bytes, keys) = (bytes.or(kept.bytes_max), keys.or(kept.keys_max));
+    let bytes = bytes.or(kept.bytes_max);
+    let keys = keys.or(kept.keys_max);
     let mut list =
         send_change(call, &LimitChange::SetQuota(PrefixQuota::new(prefix.clone(), bytes, keys)))?;
     list.quotas.retain(|quota| quota.prefix == prefix);
@@ -96,8 +98,8 @@ fn delete_quota(call: &CommandCall) -> Result<(), CliFailure> {
 
 fn set_limit(call: &CommandCall) -> Result<(), CliFailure> {
     let user = user(call, "set")?;
-    let (rate, watchers) =
-        (count_flag(call, "requests-per-second", 1)?, count_flag(call, "watchers", 0)?);
+    let rate = count_flag(call, "requests-per-second", 1)?;
+    let watchers = count_flag(call, "watchers", 0)?;
     if rate.or(watchers).is_none() {
         return Err(CliFailure::bad_arguments(
             "limit set needs --requests-per-second or --watchers",
@@ -105,7 +107,8 @@ fn set_limit(call: &CommandCall) -> Result<(), CliFailure> {
     }
     let limits = limits_to_keep(call, [rate, watchers])?.users;
     let kept = limits.into_iter().find(|limit| limit.user == user).unwrap_or_default();
-    let (rate, watchers) = (rate.or(kept.requests_per_second), watchers.or(kept.watchers_max));
+    let rate = rate.or(kept.requests_per_second);
+    let watchers = watchers.or(kept.watchers_max);
     let mut list =
         send_change(call, &LimitChange::SetUserLimit(UserLimit::new(user, rate, watchers)))?;
     list.users.retain(|limit| limit.user == user);

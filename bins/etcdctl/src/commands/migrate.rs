@@ -82,7 +82,8 @@ fn check(call: &CommandCall) -> Result<(), CliFailure> {
     let space = is_set.then(|| disk_space(call.flags.string("data-dir"))).transpose()?;
     let (mut options, format) = prepare(call)?;
     if let Some((free, limits)) = space {
-        (options.free_bytes, options.reserved_bytes) = (Some(free), limits.required_to_start());
+        options.free_bytes = Some(free);
+        options.reserved_bytes = limits.required_to_start();
     }
     let mut findings = run_to_completion(call, migrate::check(&call.client()?, &options))?;
     if findings.iter().all(|finding| finding.severity != MigrationSeverity::Problem) {
@@ -177,7 +178,8 @@ fn prepare(call: &CommandCall) -> Result<(MigrateOptions, OutputFormat), CliFail
         ));
     }
     let mut options = MigrateOptions::default();
-    (options.tls, options.http_timeout) = (settings.tls.clone(), settings.command_timeout);
+    options.tls = settings.tls.clone();
+    options.http_timeout = settings.command_timeout;
     options.etcdctl_flags = settings.connection_flags();
     if settings.is_command_timeout_set {
         options.work_timeout = settings.command_timeout;
@@ -239,7 +241,8 @@ fn as_text(progress: &MigrationProgress) -> String {
 
 fn as_json(progress: &MigrationProgress) -> String {
     let members = progress.members.iter().map(|member| {
-        let (software, hash) = (member.software.to_string(), member.hash.as_ref().ok());
+        let software = member.software.to_string();
+        let hash = member.hash.as_ref().ok();
         json!({ "id": member.id, "name": member.name, "program": software, "hash": hash })
     });
     let members: Vec<Value> = members.collect();

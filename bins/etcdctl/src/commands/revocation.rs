@@ -51,7 +51,8 @@ pub(super) fn revoke_certificate(call: &CommandCall) -> Result<(), CliFailure> {
         client.revoke_with_report(request.clone()).await.inspect_err(explain_disconnect)
     })?;
     report.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    let (certificates, count) = (&report.certificates, report.certificates.len());
+    let certificates = &report.certificates;
+    let count = report.certificates.len();
     // `if_none` is the member's explanation of why no certificate matched.
     if count == 0 {
         return Err(CliFailure::new(ExitKind::Error, report.if_none));
@@ -155,7 +156,8 @@ impl PriorAccess {
                     .to_owned(),
             );
         };
-        let (name, prefix) = (&machine.name, pki::serial_prefix(&machine.hash));
+        let name = &machine.name;
+        let prefix = pki::serial_prefix(&machine.hash);
         let credentials = format!(
             "the credential of the machine {name:?}, all join tokens, and its peer.pem and \
              root.pem, whose serial numbers begin with {prefix}"
@@ -196,7 +198,8 @@ fn wait_for_revocation(
     machine: &Machine,
     tokens: &[Token],
 ) -> Result<bool, CliFailure> {
-    let (client, deadline) = (call.client()?, Instant::now() + REVOCATION_WAIT);
+    let client = call.client()?;
+    let deadline = Instant::now() + REVOCATION_WAIT;
     while let Ok(status) = call.block_on(client.autopilot_status(Default::default()))?
         && Instant::now() < deadline
     {

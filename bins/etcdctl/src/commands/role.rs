@@ -44,7 +44,8 @@ pub(crate) fn grant_permission(call: &CommandCall) -> Result<(), CliFailure> {
              argument",
         ));
     };
-    let (role, access) = (exact_name(role)?, text(access));
+    let role = exact_name(role)?;
+    let access = text(access);
     let Some(access) = Access::from_str_name(&access.to_ascii_uppercase()) else {
         return Err(CliFailure::bad_arguments(format!("invalid permission type: {access}")));
     };
@@ -87,7 +88,8 @@ fn permission_range(
     key: &[u8],
     end: Option<&Vec<u8>>,
 ) -> Result<(Vec<u8>, Vec<u8>), CliFailure> {
-    let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
+    let prefix = flags.bool("prefix");
+    let from_key = flags.bool("from-key");
     // As in etcd's `etcdctl`, the range end is ignored if the key is empty.
     if let Some(end) = end.filter(|_| !key.is_empty()) {
         return match (prefix, from_key) {

@@ -30,7 +30,8 @@ const READ_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let [name] = call.exact_arguments("snapshot save expects one argument <filename>")?;
     let interrupted = |failure| CliFailure { exit: ExitKind::Interrupted, ..failure };
-    let (consistency, settings) = (consistency(call)?, call.settings()?);
+    let consistency = consistency(call)?;
+    let settings = call.settings()?;
     let [endpoint] = &settings.endpoints[..] else {
         let endpoints = settings.endpoints.join(" ");
         let message =
@@ -39,7 +40,8 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     };
     let client = call.client().map_err(interrupted)?.waiting_at_rate_limit();
     let save = async {
-        let (target, shown_name) = (path(name), String::from_utf8_lossy(name));
+        let target = path(name);
+        let shown_name = String::from_utf8_lossy(name);
         let file = PendingFile::for_target(target)?;
         log(&[("msg", "created temporary db file"), ("path", &format!("{shown_name}.part"))]);
         // The snapshot request has no timeout, so send a status request first to detect an

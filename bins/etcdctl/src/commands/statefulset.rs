@@ -177,7 +177,8 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
 fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<(), CliFailure> {
     let template_of = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
     let own_job = job(call, api, "members")?;
-    let (new_template, mut has_pods) = (template_of(&own_job.unwrap_or_default()), false);
+    let new_template = template_of(&own_job.unwrap_or_default());
+    let mut has_pods = false;
     for name in call.flags.strings("members") {
         let Some(pod) = live_pod(api, name)? else { continue };
         if template_of(&pod) != new_template {
@@ -221,7 +222,8 @@ fn find_restart_blocker(
                 }
             }
             Err(failure) => {
-                let (name, reason) = (&pod.name, failure.message.unwrap_or_default());
+                let name = &pod.name;
+                let reason = failure.message.unwrap_or_default();
                 let advice = "if this persists, check its TLS settings";
                 errors.push(format!("{name} does not serve this hook: {reason}; {advice}"));
                 // Tolerate a failure of an outdated pod, because the update may fix it.
@@ -297,7 +299,8 @@ fn resize(call: &CommandCall) -> Result<(), CliFailure> {
 
 /// The post-upgrade hook: advances the update until it is complete or `--wait` has elapsed.
 fn resume(call: &CommandCall) -> Result<(), CliFailure> {
-    let (api, started) = (KubernetesApi::in_pod(call)?, Instant::now());
+    let api = KubernetesApi::in_pod(call)?;
+    let started = Instant::now();
     let wait_or_fail = |problem: &str| {
         if started.elapsed() >= call.flags.duration("wait") {
             let advice = "fix that or raise hook.timeoutSeconds, and repeat the upgrade";
@@ -354,7 +357,8 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
     if statefulset["status"]["observedGeneration"] != statefulset["metadata"]["generation"] {
         return Ok(Some("Kubernetes has not observed the new template".to_owned()));
     }
-    let (pods, partition) = (pods(call, api, &statefulset)?, partition(&statefulset));
+    let pods = pods(call, api, &statefulset)?;
+    let partition = partition(&statefulset);
     let next_to_update = pods.iter().rposition(|pod| pod.is_outdated);
     let mut updated = pods.iter().skip(partition.unwrap_or(usize::MAX));
     // A missing pod below the partition would be recreated from the old template.
@@ -421,7 +425,8 @@ fn pods(
     statefulset: &Value,
 ) -> Result<Vec<PodState>, CliFailure> {
     let state = |(name, _): (&String, u64)| {
-        let (name, live) = (name.clone(), live_pod(api, name)?);
+        let live = live_pod(api, name)?;
+        let name = name.clone();
         let Some(pod) = live else { return Ok(PodState { name, ..PodState::default() }) };
         let list = |field: &str| pod["status"][field].as_array().into_iter().flatten();
         Ok(PodState {

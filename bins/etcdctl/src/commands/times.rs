@@ -191,8 +191,9 @@ impl TimeFlag {
         let time = self.time.resolve(now);
         let selection =
             call.block_on(backup::select(store, RestorePoint::Time(time, last_backup)))??;
-        let (revision, number, time) =
-            (selection.revision, selection.backup.number, format_time(time.as_second()));
+        let revision = selection.revision;
+        let number = selection.backup.number;
+        let time = format_time(time.as_second());
         // Reject an approximate match, because the user can pass `--rev` instead. The exception is
         // a time before the cluster was last restored, because `--rev` cannot select a revision
         // from that earlier history. In that case, use the last backup before the time, and print a

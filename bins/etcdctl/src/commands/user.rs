@@ -76,7 +76,8 @@ pub(crate) fn passwd(call: &CommandCall) -> Result<(), CliFailure> {
 pub(crate) fn grant_role(call: &CommandCall) -> Result<(), CliFailure> {
     let [user, role] = call
         .exact_arguments("user grant command requires user name and role name as its argument")?;
-    let (user, role) = (exact_name(user)?, exact_name(role)?);
+    let user = exact_name(user)?;
+    let role = exact_name(role)?;
     let response = call.request(call.client()?.user_grant_role(user, role))?;
     let line = format!("Role {role} is granted to user {user}");
     call.show(Printable::Changed(response.header, line.as_bytes()))
@@ -85,7 +86,8 @@ pub(crate) fn grant_role(call: &CommandCall) -> Result<(), CliFailure> {
 pub(crate) fn revoke_role(call: &CommandCall) -> Result<(), CliFailure> {
     let [user, role] =
         call.exact_arguments("user revoke-role requires user name and role name as its argument")?;
-    let (user, role) = (exact_name(user)?, exact_name(role)?);
+    let user = exact_name(user)?;
+    let role = exact_name(role)?;
     let response = call.request(call.client()?.user_revoke_role(user, role))?;
     let line = format!("Role {role} is revoked from user {user}");
     call.show(Printable::Changed(response.header, line.as_bytes()))

@@ -298,7 +298,8 @@ fn time_to_live_output_matches_etcd() {
     let without_keys = Printable::TimeToLive(&response, AttachedKeys::NotRequested);
     assert_eq!(simple(without_keys), format!("{line}\n"));
     assert!(json(without_keys).ends_with("\"keys\":null}\n"));
-    (response.ttl, response.granted_ttl) = (-1, 0);
+    response.ttl = -1;
+    response.granted_ttl = 0;
     let expired = Printable::TimeToLive(&response, AttachedKeys::Requested);
     assert_eq!(simple(expired), "lease 000000000000abcd already expired\n");
 }

@@ -9,7 +9,8 @@ use tools::inspect::as_text;
 
 pub(super) fn format_range_response(response: &RangeResponse) -> String {
     let revision = response.header.unwrap_or_default().revision;
-    let (count, more) = (response.count, response.more);
+    let count = response.count;
+    let more = response.more;
     let mut text = format!("revision: {revision}\ncount: {count}\nmore: {more}\n");
     text += if response.kvs.is_empty() { "kvs: []\n" } else { "kvs:\n" };
     text.extend(response.kvs.iter().map(format_record));

@@ -158,7 +158,8 @@ fn split_flag(word: &[u8]) -> Option<(String, Option<&[u8]>)> {
 }
 
 fn parse_value(kind: V2FlagType, name: &str, bytes: &[u8]) -> Result<V2FlagValue, String> {
-    let (text, quoted) = (String::from_utf8_lossy(bytes), quote(bytes));
+    let text = String::from_utf8_lossy(bytes);
+    let quoted = quote(bytes);
     let invalid = |reason: &str| format!("invalid value {quoted} for flag -{name}: {reason}");
     match kind {
         V2FlagType::Switch => parse_bool(&text)

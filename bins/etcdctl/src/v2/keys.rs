@@ -164,7 +164,9 @@ fn write(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
     let key = key_to_change(call, 2)?;
     // Create the client first, because a password comes before the value on standard input.
     let client = call.client()?;
-    let (keys, value, options) = (Keys::new(&client), read_value(call)?, set_options(call, exists));
+    let keys = Keys::new(&client);
+    let value = read_value(call)?;
+    let options = set_options(call, exists);
     let response = if call.flags.is_on("in-order") {
         call.block_on(keys.append(key, &value, options.ttl))
     } else {
@@ -175,7 +177,8 @@ fn write(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
 
 fn write_directory(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
     let key = key_to_change(call, 1)?;
-    let (client, options) = (call.client()?, set_options(call, exists));
+    let client = call.client()?;
+    let options = set_options(call, exists);
     let response =
         call.block_on(Keys::new(&client).set_directory(key, &options)).map_err(server_failure)?;
     show_change(call, &response)

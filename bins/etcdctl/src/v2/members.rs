@@ -19,7 +19,8 @@ pub(super) fn list(call: &V2CommandCall) -> Result<(), V2Failure> {
     let leader =
         leader.map_err(|error| V2Failure::plain(format!("Failed to get leader:  {error}")))?;
     for Member { id, name, peer_urls, client_urls, .. } in members {
-        let (peers, clients) = (peer_urls.join(","), client_urls.join(","));
+        let peers = peer_urls.join(",");
+        let clients = client_urls.join(",");
         let is_leader = id == leader.id;
         print(if name.is_empty() {
             format!("{id}[unstarted]: peerURLs={peers}\n")

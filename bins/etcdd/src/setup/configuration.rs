@@ -73,7 +73,8 @@ impl ConfigLoader {
     /// Creates a loader. It reads the system file immediately, because `etcdd verify` drops
     /// root privileges afterwards.
     pub(super) fn new(directory: &MachineDir) -> Result<Self, String> {
-        let (path, mut base) = (Path::new(MachineDir::SYSTEM_CONFIGURATION), Variables::new());
+        let path = Path::new(MachineDir::SYSTEM_CONFIGURATION);
+        let mut base = Variables::new();
         if unit::uses_directory(directory) && path.exists() {
             base = settings::read_file(path)?;
         }
@@ -94,7 +95,8 @@ impl ConfigLoader {
 
     /// Returns recovery advice if the machine was set up, but its `etcdd.conf` is missing.
     pub(super) fn lost_file_advice(&self) -> Option<String> {
-        let (path, original) = (self.path(), self.directory.file(ORIGINAL_COPY));
+        let path = self.path();
+        let original = self.directory.file(ORIGINAL_COPY);
         (!path.exists() && original.exists()).then(|| {
             format!("{} is missing; restore it from {}", path.display(), original.display())
         })
@@ -117,7 +119,8 @@ impl ConfigLoader {
         if ["force-new-cluster", "force-new-cluster-on"].contains(&flag) {
             return Err("to force, this command takes --force-new-cluster without a value".into());
         }
-        let (name, original) = (env_var_name(flag), self.directory.file(ORIGINAL_COPY));
+        let name = env_var_name(flag);
+        let original = self.directory.file(ORIGINAL_COPY);
         if self.setting(flag)?.unwrap_or_default() == value
             || pki::read_variables(&original)
                 .is_ok_and(|it| it.get(&name).is_some_and(|it| it == value))
@@ -160,7 +163,8 @@ impl ConfigLoader {
     /// Builds and validates the member's configuration, with `flags` as overrides. An unknown flag
     /// is an error, whereas an unknown environment variable is ignored, as it is by the member.
     pub(super) fn config_with(&self, flags: &MemberFlags) -> Result<Config, String> {
-        let (mut variables, stored) = (self.env_vars()?, self.stored_flags()?);
+        let mut variables = self.env_vars()?;
+        let stored = self.stored_flags()?;
         let changed = Vec::from_iter(
             flags.iter().filter(|(name, new_value)| stored.get(*name) != Some(new_value)),
         );
@@ -191,7 +195,8 @@ impl ConfigLoader {
     /// variables, and nothing happens if there are none to add. This needs a new process image,
     /// because a running process cannot safely change its own environment.
     pub(super) fn reexec_with_cloud_credentials(&self) -> Result<(), String> {
-        let (process_vars, mut variables) = (process_env(), self.env_vars()?);
+        let process_vars = process_env();
+        let mut variables = self.env_vars()?;
         let is_missing = |prefix: &&str| process_vars.keys().all(|name| !name.starts_with(prefix));
         let missing_prefixes = Vec::from_iter(CLOUD_ENV_PREFIXES.into_iter().filter(is_missing));
         variables.retain(|name, _| missing_prefixes.iter().any(|prefix| name.starts_with(prefix)));

@@ -196,7 +196,8 @@ impl<'a> SetupContext<'a> {
         // Fail if the credential file is missing, because `self.credential` would generate a new
         // one.
         self.directory.credential()?;
-        let (credential, path) = (self.credential(None)?, self.config_path());
+        let credential = self.credential(None)?;
+        let path = self.config_path();
         self.check_saved(&self.extra_flags)?;
         print_line(&format!(
             "This machine is already set up as {}, and nothing was changed. Its flags are in {}.",
@@ -228,15 +229,16 @@ impl<'a> SetupContext<'a> {
     ///
     /// Fails if `--name`, `--address` or `--port` contradicts the stored credential.
     pub(super) fn credential(&self, peer: Option<&Url>) -> Result<MachineCredential, String> {
-        let (address, port) =
-            (self.flags.string(ADDRESS.name).trim_matches(['[', ']']), self.flags.int(PORT.name));
+        let address = self.flags.string(ADDRESS.name).trim_matches(['[', ']']);
+        let port = self.flags.int(PORT.name);
         if self.directory.has_credential() {
             let stored = self.directory.credential()?;
             let url = parse_peer_url(&stored)?;
             let is_mismatch = self.flags.is_set(PORT.name) && port != i64::from(url.port()) - 1
                 || !["", url.host()].contains(&address)
                 || !["", &stored.name].contains(&self.flags.string(NAME.name));
-            let (path, name) = (self.directory.0.display(), &stored.name);
+            let path = self.directory.0.display();
+            let name = &stored.name;
             let advice = match self.config_path().exists() || self.has_data() {
                 true => {
                     "for a second member, choose another --dir; to change the address, run `etcdd \
@@ -357,7 +359,8 @@ pub(super) fn bind_ports(credential: &MachineCredential) -> Result<Vec<TcpListen
 
 /// Checks that the ports are free, and that the advertised address reaches this machine.
 pub(super) async fn check_reachable(credential: &MachineCredential) -> Result<(), String> {
-    let (url, _listeners) = (parse_peer_url(credential)?, bind_ports(credential)?);
+    let url = parse_peer_url(credential)?;
+    let _listeners = bind_ports(credential)?;
     let connecting = tokio::net::TcpStream::connect((url.host(), url.port()));
     match tokio::time::timeout(std::time::Duration::from_secs(5), connecting).await {
         Ok(Ok(_)) => Ok(()),
@@ -385,7 +388,8 @@ fn absolute(path: impl Into<PathBuf>) -> Result<PathBuf, String> {
 }
 
 fn parse_extra_flags(args: &[String]) -> Result<MemberFlags, String> {
-    let (mut args, mut flags) = (args.iter().peekable(), MemberFlags::new());
+    let mut args = args.iter().peekable();
+    let mut flags = MemberFlags::new();
     while let Some(arg) = args.next() {
         let flag =
             arg.strip_prefix('-').ok_or("only flags can follow `--`")?.trim_start_matches('-');

@@ -31,7 +31,8 @@ pub(super) fn is_requested(ctx: &SetupContext<'_>) -> bool {
 }
 
 pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
-    let (directory, credential) = (&ctx.directory, ctx.credential(None)?);
+    let directory = &ctx.directory;
+    let credential = ctx.credential(None)?;
     let was_used = directory.file(FORCE_USED_MARKER).exists();
     if lineage::is_force_repeated(&ctx.data_dir, was_used).map_err(|error| error.to_string())? {
         eprintln!(
@@ -62,22 +63,25 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         }
         return Err(format!("the cluster still works at {url}; omit --{FLAG}"));
     }
-    let (mut other_flags, overrides) =
-        (ctx.extra_flags.clone(), [(FLAG.into(), "true".into())].into());
+    let mut other_flags = ctx.extra_flags.clone();
+    let overrides = [(FLAG.into(), "true".into())].into();
     other_flags.remove(FLAG);
     ctx.check_saved(&other_flags)?;
     let mut config = ctx.loader.config_with(&overrides)?;
     // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
     // updated below, it would treat the other machines as removed by an operator.
     let settings = &mut config.autopilot;
-    (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
+    settings.is_on = false;
+    settings.machine_dir = None;
+    settings.backups = None;
     config.cluster.initial_token = pki::new_secret();
     // The forced start counts as interrupted until `finish_force` is called below.
     config.recovery.force_has_more_steps = true;
     launch::stop_unit(ctx)?;
     context::bind_ports(&credential)?;
     let member = launch::start_in_process(config.clone()).await?;
-    let (pilot, own_id) = (Pilot::new(member.host(), &config), member.host().identity().node.0);
+    let pilot = Pilot::new(member.host(), &config);
+    let own_id = member.host().identity().node.0;
     // List the other members as replaced, which allows their machines to rejoin.
     let updated = pilot.update_registry(|registry, _| {
         for machine in registry.machines.iter().filter(|entry| !entry.is_revoked) {

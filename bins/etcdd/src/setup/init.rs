@@ -94,8 +94,8 @@ const RESTORE_FLAGS: [&str; 7] = [
 
 /// Runs `etcdd init`. The member is started afterwards, by the caller.
 pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
-    let (directory, restore_target) =
-        (&ctx.directory, context::absolute_target(ctx.flags.string("restore"))?);
+    let directory = &ctx.directory;
+    let restore_target = context::absolute_target(ctx.flags.string("restore"))?;
     check_arguments(ctx)?;
     let marker = restore_marker(ctx, &restore_target);
     let has_marker = |file| pki::read(&directory.file(file)).is_ok_and(|text| text == marker);
@@ -123,7 +123,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !is_resumed || !restore_target.is_empty() && !ctx.data_dir.join("member").exists() {
         ctx.check_no_data()?;
     }
-    let (mut credential, mut inherited_flags) = (ctx.credential(None)?, ctx.shared_flags());
+    let mut credential = ctx.credential(None)?;
+    let mut inherited_flags = ctx.shared_flags();
     if !restore_target.is_empty() && !is_snapshot {
         inherited_flags.entry("backup-target".into()).or_insert(restore_target.clone());
     }
@@ -137,8 +138,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let keyring = choose_cas(ctx, restore_source.as_ref()).await?;
     // Even a machine that was removed from the cluster may restore it. Such a machine gets a new
     // secret, so that its old certificates stay revoked.
-    let (secret_hash, secrets) =
-        (pki::hash(&credential.secret), restore_source.as_ref().and_then(|it| it.secrets.as_ref()));
+    let secret_hash = pki::hash(&credential.secret);
+    let secrets = restore_source.as_ref().and_then(|it| it.secrets.as_ref());
     if keyring.state.is_machine_removed(&secret_hash)
         || secrets.is_some_and(|it| it.revoked_machines.contains(&secret_hash))
     {
@@ -230,7 +231,8 @@ async fn bootstrap(
 ) -> Result<(), String> {
     launch::make_directories(config)?;
     let member = launch::start_in_process(bootstrap_config(config, source)).await?;
-    let (pilot, credential) = (Pilot::new(member.host(), config), ctx.directory.credential()?);
+    let pilot = Pilot::new(member.host(), config);
+    let credential = ctx.directory.credential()?;
     enable_features_and_auth(&member).await?;
     let (inherited_flags, settings) =
         register(ctx, &pilot, (&credential, config, inherited_flags), source).await?;
@@ -285,7 +287,8 @@ async fn choose_cas(
     ctx: &SetupContext<'_>,
     source: Option<&RestoreSource>,
 ) -> Result<Keyring, String> {
-    let (directory, secrets) = (&ctx.directory, source.and_then(|it| it.secrets.as_ref()));
+    let directory = &ctx.directory;
+    let secrets = source.and_then(|it| it.secrets.as_ref());
     let own_ca_state = directory.ca_state().ok();
     let custom_ca = ctx.flags.is_set("authority-cert").then(|| ca_from_flags(ctx)).transpose()?;
     let mut keyring = match secrets.map(autopilot::BackupSecrets::keyring) {
@@ -360,7 +363,8 @@ fn bootstrap_config(config: &Config, source: Option<&RestoreSource>) -> Config {
     let mut config = config.clone();
     let settings = &mut config.autopilot;
     settings.founders = config.peers.advertise_urls.iter().cloned().collect();
-    (settings.peers, settings.machine_dir) = (Vec::new(), None);
+    settings.peers = Vec::new();
+    settings.machine_dir = None;
     let mut target = settings.backups.take().filter(|_| source.is_some_and(|it| it.is_snapshot));
     // When restoring a snapshot file, keep the machine's backup target, but read-only. The restored
     // cluster must start at a higher revision than any backup in that target.

@@ -40,7 +40,8 @@ pub(super) static FLAGS: [Flag; 10] = [
 ];
 
 pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
-    let (directory, deadline) = (&ctx.directory, Instant::now() + ctx.flags.duration("timeout"));
+    let directory = &ctx.directory;
+    let deadline = Instant::now() + ctx.flags.duration("timeout");
     let token_file = Path::new(ctx.flags.string("token-file"));
     let is_set_up = ctx.config_path().exists();
     if is_set_up && ctx.arguments.is_empty() && !token_file.exists() {
@@ -110,14 +111,16 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
 /// address. Returns `None` if the name or port differs too, because the operator then more likely
 /// wants a second member on this host.
 fn moved_credential(ctx: &SetupContext<'_>) -> Result<Option<MachineCredential>, String> {
-    let (current, flags) = (ctx.directory.credential()?, ctx.flags);
+    let current = ctx.directory.credential()?;
+    let flags = ctx.flags;
     if flags.string(context::ADDRESS.name).is_empty()
         || !["", &current.name].contains(&flags.string(context::NAME.name))
     {
         return Ok(None);
     }
     let moved = relocate::moved_credential(ctx, &current)?;
-    let (old, new) = (context::parse_peer_url(&current)?, context::parse_peer_url(&moved)?);
+    let old = context::parse_peer_url(&current)?;
+    let new = context::parse_peer_url(&moved)?;
     Ok((old.host() != new.host() && old.port() == new.port()).then_some(moved))
 }
 
@@ -127,7 +130,8 @@ async fn enroll(
     token: &JoinToken,
     deadline: Instant,
 ) -> Result<(), String> {
-    let (directory, (peer, info)) = (&ctx.directory, find_member(token, deadline).await?);
+    let directory = &ctx.directory;
+    let (peer, info) = find_member(token, deadline).await?;
     let credential = ctx.credential(Some(&peer))?;
     context::check_reachable(&credential).await?;
     // Validate the flags before `--replace` removes a member. The backup target may be known only
@@ -143,7 +147,8 @@ async fn enroll(
     directory.set_credential(Some(&credential))?;
     let peers = [&[peer], &token.peers[..]].concat();
     let response = retry_until(deadline, async || {
-        let (token_secret, replaces) = (Some(token.secret.clone()), ctx.flags.bool("replace"));
+        let token_secret = Some(token.secret.clone());
+        let replaces = ctx.flags.bool("replace");
         let options = EnrolmentOptions { token_secret, replaces, sans: sans.clone() };
         enrolment::request_certificates(directory, &ctx.data_dir, &peers, options).await
     })
@@ -157,7 +162,8 @@ async fn enroll(
     }
     let response = response.map_err(join_error)?;
     let flags = ctx.member_flags(&credential, &response.flags)?;
-    let (config, settings) = (ctx.loader.config_with(&flags)?, directory.cache().settings);
+    let config = ctx.loader.config_with(&flags)?;
+    let settings = directory.cache().settings;
     let effective = config.with_live_settings(&settings).map_err(|error| error.to_string())?;
     if ctx.extra_flags.contains_key(context::TLS_SAN.name)
         && !sans.is_subset(&effective.autopilot.sans)
@@ -211,7 +217,8 @@ async fn check_cluster(
     token: &JoinToken,
     deadline: Instant,
 ) -> Result<bool, String> {
-    let (directory, peer_ca_file) = (&ctx.directory, ctx.directory.file(MachineDir::PEER_CA));
+    let directory = &ctx.directory;
+    let peer_ca_file = ctx.directory.file(MachineDir::PEER_CA);
     if !directory.has_credential() || !peer_ca_file.exists() {
         return Ok(false);
     }
@@ -239,7 +246,8 @@ async fn check_cluster(
 /// addresses, and may not know this machine. Unreachable peers are not an error, because they may
 /// need this member's vote. Returns whether the machine received new certificates.
 async fn refresh_enrollment(ctx: &SetupContext<'_>, token: &JoinToken) -> Result<bool, String> {
-    let (token_secret, sans) = (Some(token.secret.clone()), ctx.directory.sans());
+    let token_secret = Some(token.secret.clone());
+    let sans = ctx.directory.sans();
     let options = EnrolmentOptions { token_secret, sans, replaces: false };
     match enrolment::request_certificates(&ctx.directory, &ctx.data_dir, &token.peers, options)
         .await

@@ -112,11 +112,12 @@ pub(super) async fn check_backup_target(
 ) -> Result<(), String> {
     let backups = config.autopilot.backups.as_ref();
     let Some(backups) = backups.filter(|it| !it.target.contains("://")) else { return Ok(()) };
-    let (target, unusable_error) =
-        (&backups.target, |reason: String| format!("--backup-target is unusable: {reason}"));
+    let target = &backups.target;
+    let unusable_error = |reason: String| format!("--backup-target is unusable: {reason}");
     backups::has_backup(backups).await.map_err(|error| unusable_error(error.to_string()))?;
     // Run `test -w` as the member's user, to check that it can write to the target.
-    let (mut probe, mut uid) = (Command::new("test"), geteuid());
+    let mut probe = Command::new("test");
+    let mut uid = geteuid();
     if let (Some(user), Ok(metadata)) = (service_user(ctx)?, fs::metadata(target)) {
         let group = Group::from_gid(Gid::from_raw(metadata.gid())).ok().flatten();
         let gid = group.filter(|it| it.mem.contains(&user.name)).map_or(user.gid, |it| it.gid);

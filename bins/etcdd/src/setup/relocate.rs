@@ -50,8 +50,10 @@ pub(super) async fn move_to(
     moved: MachineCredential,
     quorum: MoveQuorum,
 ) -> Result<(), String> {
-    let (directory, deadline) = (&ctx.directory, Instant::now() + ctx.flags.duration("timeout"));
-    let (old_credential, mut peers) = (directory.credential()?, directory.peers()?);
+    let directory = &ctx.directory;
+    let deadline = Instant::now() + ctx.flags.duration("timeout");
+    let old_credential = directory.credential()?;
+    let mut peers = directory.peers()?;
     peers.retain(|url| url.as_str() != old_credential.peer_url);
     if is_loopback(&moved.host()?) && peers.iter().any(|url| !is_loopback(url.host())) {
         return Err("the other machines cannot reach a loopback address".to_owned());
@@ -105,7 +107,8 @@ pub(super) async fn move_to(
     renewed.await.map_err(|error| format!("{error}; repeat this command"))?;
     ctx.loader.write(&flags)?;
     launch::verify_if_new(ctx)?;
-    let (name, url) = (moved.name, &flags["advertise-client-urls"]);
+    let name = moved.name;
+    let url = &flags["advertise-client-urls"];
     print_line(&format!(
         "{name} has moved to {url}. Update the clients and load balancers that list it."
     ))
@@ -138,8 +141,11 @@ async fn check_reachable_from_peers(
     // gone.
     listeners.extend(context::bind_ports(old).into_iter().flatten());
     let results = reachability::request_probes(directory, peers, moved, listeners).await;
-    let (url, mut is_reached, mut failures) = (context::parse_peer_url(moved)?, false, Vec::new());
-    let (host, port) = (url.host(), url.port());
+    let url = context::parse_peer_url(moved)?;
+    let mut is_reached = false;
+    let mut failures = Vec::new();
+    let host = url.host();
+    let port = url.port();
     // Unless the move is forced, a peer has just responded to a request, so require at least one
     // peer to confirm the address.
     let needs_confirmation = quorum == MoveQuorum::Required && !peers.is_empty();
@@ -201,7 +207,8 @@ pub(super) fn moved_credential(
     ctx: &SetupContext<'_>,
     old_credential: &MachineCredential,
 ) -> Result<MachineCredential, String> {
-    let (flags, url) = (ctx.flags, context::parse_peer_url(old_credential)?);
+    let flags = ctx.flags;
+    let url = context::parse_peer_url(old_credential)?;
     let port = if flags.is_set("port") { flags.int("port") } else { i64::from(url.port()) - 1 };
     let host = match flags.string("address").trim_matches(['[', ']']) {
         "" if flags.is_set("port") => url.host(),

@@ -89,14 +89,16 @@ pub(super) async fn select_backup(
     }
     let continues_source = config.target == target;
     let identity_file = Some(ctx.flags.string("identity-file")).filter(|path| !path.is_empty());
-    (config.target, config.identity_file) = (target.to_owned(), identity_file.map(Into::into));
+    config.target = target.to_owned();
+    config.identity_file = identity_file.map(Into::into);
     config.saves = false;
     let store = backups::open_to_restore(&config).map_err(|error| error.to_string())?;
     let mut restore = requested_restore(ctx);
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
     let selection = backup::select(&store, point).await?;
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    let (backup, revision) = (selection.backup.clone(), selection.revision);
+    let backup = selection.backup.clone();
+    let revision = selection.revision;
     // Pin the selection, because the source cluster may add a backup in the meantime, and a
     // relative time such as `10m` keeps moving.
     let needs_time = selection.before_time.is_some() || selection.is_before_first_backup;
@@ -134,7 +136,8 @@ fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreCo
     [restore.number, restore.revision] =
         ["number", "rev"].map(|name| flags.is_set(name).then(|| flags.int(name)));
     restore.time = flags.is_set("time").then(|| flags.string("time").to_owned());
-    (restore.skips_hash_check, restore.is_interactive) = (flags.bool("skip-hash-check"), true);
+    restore.skips_hash_check = flags.bool("skip-hash-check");
+    restore.is_interactive = true;
     restore
 }
 
@@ -248,8 +251,8 @@ pub(super) fn update_registry(
     config: &Config,
     registry: &mut Registry,
 ) -> MemberFlags {
-    let (RestoreSource { backup, newest, secrets, .. }, mut settings) =
-        (source, registry.settings.clone());
+    let RestoreSource { backup, newest, secrets, .. } = source;
+    let mut settings = registry.settings.clone();
     // Record the history ID of the newest backup, even if an older backup is restored. The newest
     // backup may belong to the cluster from an earlier restore. That cluster's members can then
     // detect that they have been replaced, and stop.

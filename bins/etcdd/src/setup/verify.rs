@@ -46,13 +46,15 @@ fn switch_to(user: &User) -> Result<(), String> {
 
 /// Runs all checks, and returns the success message to print.
 async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
-    let (directory, config) = (&ctx.directory, ctx.loader.stored_config()?);
+    let directory = &ctx.directory;
+    let config = ctx.loader.stored_config()?;
     directory.check_readable()?;
     for path in [&directory.0, &config.storage.data_dir].into_iter().chain(&config.storage.wal_dir)
     {
         check_writable(path)?;
     }
-    let (root_pem, credential) = (directory.file(MachineDir::ROOT), directory.credential()?);
+    let root_pem = directory.file(MachineDir::ROOT);
+    let credential = directory.credential()?;
     for (_, key) in config.auth.token.split(',').filter_map(|it| it.split_once("-key=")) {
         fs::File::open(key).map_err(|error| format!("--auth-token needs {key}: {error}"))?;
     }
@@ -115,11 +117,11 @@ async fn check_handshake(
     client: &tls::Settings,
 ) -> Result<(), Box<dyn std::error::Error>> {
     listener.set_nonblocking(true)?;
-    let (listener, acceptor) =
-        (tokio::net::TcpListener::from_std(listener)?, Acceptor::new(server, &[ALPN_PROTOCOL]));
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let acceptor = Acceptor::new(server, &[ALPN_PROTOCOL]);
     acceptor.config()?;
-    let (connector, port) =
-        (Connector::new(client, &[ALPN_PROTOCOL]), listener.local_addr()?.port());
+    let connector = Connector::new(client, &[ALPN_PROTOCOL]);
+    let port = listener.local_addr()?.port();
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         // Keep accepting, because other machines and clients may connect before the test client

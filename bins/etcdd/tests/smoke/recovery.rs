@@ -31,7 +31,8 @@ fn a_snapshot_restores_the_saved_state() {
 fn an_incremental_backup_restores_puts_and_deletions() {
     let (mut cluster, etcdctl) = single_member();
     let path = |name: &str| cluster.path().join(name).display().to_string();
-    let (target, file) = (path("backups"), path("merged.db"));
+    let target = path("backups");
+    let file = path("merged.db");
     // Wait until the new cluster has enabled all replicated features (its command level), which
     // happens shortly after startup.
     harness::until("the level", || etcdctl.run(&["upgrade", "status"]).contains("next: nothing"));

@@ -10,7 +10,8 @@ use crate::{retry, single_member};
 #[test]
 fn mutual_tls_admits_only_certificates_from_the_ca() {
     let mut cluster = Cluster::prepare_secured(Server::under_test(), 3, &[]);
-    let (directory, ca) = (cluster.path().to_owned(), Authority::new("ca"));
+    let directory = cluster.path().to_owned();
+    let ca = Authority::new("ca");
     std::fs::write(directory.join("ca.pem"), ca.certificate()).expect("the directory is writable");
     let subject = Subject { hosts: &["127.0.0.1", &loopback_ip()], ..Subject::here("member") };
     ca.certify(subject).write(&directory, "member");

@@ -45,7 +45,8 @@ fn an_unknown_command_fails() {
 #[test]
 fn invalid_arguments_are_reported_and_create_no_output() {
     let directory = TempDir::new().expect("a temporary folder can be created");
-    let (source, output) = (directory.path().join("source"), directory.path().join("output"));
+    let source = directory.path().join("source");
+    let output = directory.path().join("output");
     let data_dir = format!("--data-dir={}", source.display());
     let output_dir = format!("--output-dir={}", output.display());
     let flags = [data_dir.as_str(), output_dir.as_str()];

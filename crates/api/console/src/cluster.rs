@@ -83,8 +83,9 @@ pub(crate) async fn top(
         .map(|member| connect_to_member(login, &member_list, member))
         .collect();
     let clients = join_all(clients).await;
-    let (mut monitor, mut unavailable_members, mut last_error) =
-        (TrafficMonitor::new(options), Vec::new(), None);
+    let mut monitor = TrafficMonitor::new(options);
+    let mut unavailable_members = Vec::new();
+    let mut last_error = None;
     for (member, client) in member_list.members.iter().zip(clients) {
         let name = display_name(member);
         match client {

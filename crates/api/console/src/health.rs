@@ -34,7 +34,8 @@ pub(crate) async fn cluster_report(login: &RequestLogin) -> Result<Value, Consol
 }
 
 pub(crate) async fn doctor(login: &RequestLogin) -> Result<Value, ConsoleError> {
-    let (access, options) = (access(login)?, DoctorOptions::default());
+    let access = access(login)?;
+    let options = DoctorOptions::default();
     let report = examine(&access, &options).await?;
     Ok(json!({
         "findings": report.findings.iter().map(finding).collect::<Value>(),

@@ -154,7 +154,8 @@ async fn query_permissions(client: &Client, user: Option<&str>) -> Result<UserPe
     if roles.iter().any(|role| role == "root") {
         return Ok(root_permissions);
     }
-    let (mut readable, mut writable) = (Vec::new(), Vec::new());
+    let mut readable = Vec::new();
+    let mut writable = Vec::new();
     for role in roles {
         for permission in client.role(&role).await?.perm {
             let kind = permission.perm_type;

@@ -197,8 +197,10 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, Consol
     let limit = request.limit.unwrap_or(ENTRIES_DEFAULT).clamp(1, ENTRIES_MAX);
     let mut remaining = KeyInterval::prefix(request.prefix.clone());
     remaining.start = request.from.clone().unwrap_or_default().max(request.prefix.clone());
-    let (mut page, mut read_limit, mut name_bytes, mut narrowing_depth) =
-        (TreePage::default(), limit + 1, 0, 0);
+    let mut page = TreePage::default();
+    let mut read_limit = limit + 1;
+    let mut name_bytes = 0;
+    let mut narrowing_depth = 0;
     let mut first_response_at: Option<Instant> = None;
     loop {
         let Some(range) = request.within.clip(&remaining).into_iter().next() else {

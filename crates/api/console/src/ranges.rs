@@ -106,7 +106,8 @@ impl KeySet {
 
     pub(crate) fn to_json(&self) -> Value {
         let range_to_json = |range: &KeyInterval| {
-            let (start, end) = (encode(&range.start), range.end.as_deref().map(encode));
+            let start = encode(&range.start);
+            let end = range.end.as_deref().map(encode);
             json!({"start": start, "end": end})
         };
         self.0.iter().map(range_to_json).collect()

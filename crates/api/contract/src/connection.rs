@@ -271,7 +271,8 @@ impl Taken {
         let permit = permit.map_err(|_| status(Reason::TooManyRequests))?;
         let mut grant = Grant::default();
         if let Some(holder) = connection.budget.holder() {
-            let (memory, bytes) = (holder.memory(), (kib as usize) << 10);
+            let memory = holder.memory();
+            let bytes = (kib as usize) << 10;
             let result = memory.try_take(Purpose::Request, bytes);
             grant = result.map_err(|_| exhausted(memory.refuse(Purpose::Request, bytes)))?;
             holder.hold(bytes);
@@ -374,7 +375,8 @@ mod tests {
         assert!(capacity().now_or_never().is_some());
         let second = response();
         assert!(connection.budget.to_send(PayloadKind::Changes).now_or_never().is_some());
-        let (mut first_waiter, mut second_waiter) = (Box::pin(capacity()), Box::pin(capacity()));
+        let mut first_waiter = Box::pin(capacity());
+        let mut second_waiter = Box::pin(capacity());
         assert!(
             (&mut first_waiter).now_or_never().is_none()
                 && (&mut second_waiter).now_or_never().is_none()

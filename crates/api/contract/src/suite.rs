@@ -32,9 +32,12 @@ pub async fn fill(services: &Services) {
 
 /// Tests a read-only implementation that contains the data written by [`fill`].
 pub async fn read_only(services: Services) {
-    let (kv, lease, caller) = (&services.kv, &services.lease, &Caller::default());
+    let kv = &services.kv;
+    let lease = &services.lease;
+    let caller = &Caller::default();
     let revision = reads::check(&services).await;
-    let (key, put_request) = ("suite/data/a", || put("suite/data/a", "changed"));
+    let key = "suite/data/a";
+    let put_request = || put("suite/data/a", "changed");
     let nested_put = || txn(vec![calls::operation_txn(txn(vec![operation_put(key, "changed")]))]);
     let compact = CompactionRequest { revision, physical: false };
     let accepted = [

@@ -68,7 +68,8 @@ impl Tracer for CallLog {
         _: &HeaderMap,
         connection: &Connection,
     ) -> Option<Box<dyn Trace>> {
-        let (client, mut calls) = (connection.address, self.calls());
+        let client = connection.address;
+        let mut calls = self.calls();
         calls.calls_started += 1;
         let call_number = calls.calls_started;
         let call = CallRecord { method, client, started: Instant::now(), steps: 0, result: None };

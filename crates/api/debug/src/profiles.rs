@@ -122,7 +122,8 @@ async fn record_cpu(query: &QueryString) -> Response {
 async fn record_waits(query: &QueryString, kind: WaitFilter) -> io::Result<Response> {
     let duration =
         Duration::from_secs(positive_param(query, "seconds").unwrap_or(WAIT_SECONDS_DEFAULT));
-    let (mut recording, started) = (WaitRecording::start()?, Instant::now());
+    let mut recording = WaitRecording::start()?;
+    let started = Instant::now();
     while started.elapsed() < duration {
         sleep(WaitRecording::INTERVAL).await;
         recording = run_exclusively(move || recording.collect().map(|()| recording)).await?;

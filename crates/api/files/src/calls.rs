@@ -48,7 +48,8 @@ impl_read_only! {
         _: &Caller,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        let (header, id) = (self.header(), LeaseId(request.id));
+        let header = self.header();
+        let id = LeaseId(request.id);
         let found = self.machine().time_to_live(Time::default(), id);
         let (ttl, granted_ttl) = found.map_or((NO_TTL, 0), |it| (it.remaining_s, it.ttl_s));
         let keys = if request.keys {
@@ -132,7 +133,8 @@ impl_read_only! {
     /// Reports no leader. Both database sizes are the size of the data, excluding free space in the
     /// source.
     async fn status(&self, _: &Caller, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {
-        let (state, header) = (self.published(), self.header());
+        let state = self.published();
+        let header = self.header();
         let size = i64::try_from(state.size()).unwrap_or(i64::MAX);
         let own_id = header.map(|header| header.member_id);
         let mut members = state.members.current.values();

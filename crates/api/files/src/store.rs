@@ -35,7 +35,8 @@ impl ReadOnlyStore {
             revision: published.snapshot.revision().0,
             raft_term: published.applied.term.0,
         };
-        let (source, machine) = (source.to_owned(), Mutex::new(copy.machine));
+        let source = source.to_owned();
+        let machine = Mutex::new(copy.machine);
         Self(Arc::new(OpenCopy { source, header, published, machine, _scratch: scratch }))
     }
 

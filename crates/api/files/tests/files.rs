@@ -24,7 +24,8 @@ async fn start(setup: &MemberSetup) -> Member {
 }
 
 async fn save_snapshot(member: &Member) -> Vec<u8> {
-    let (services, caller) = (member.services(), Caller::default());
+    let services = member.services();
+    let caller = Caller::default();
     let chunks = services.maintenance.snapshot(&caller, pb::SnapshotRequest::default()).await;
     let chunks = chunks.expect("a snapshot begins").map_ok(|chunk| chunk.blob.to_vec());
     chunks.try_concat().await.expect("the snapshot is complete")
@@ -66,7 +67,8 @@ fn fingerprints(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
 /// Runs the read-only conformance suite on a source, and checks that the source is unchanged
 /// afterwards.
 async fn check_source(source: &Path, open: fn(&Path) -> Result<Services, files::Error>) {
-    let (before, caller) = (fingerprints(source), Caller::default());
+    let before = fingerprints(source);
+    let caller = Caller::default();
     let services = open(source).expect("the source is valid");
     suite::read_only(services.clone()).await;
     let error = services.kv.put(&caller, pb::PutRequest::default()).await.expect_err("a write");
@@ -83,7 +85,8 @@ async fn check_source(source: &Path, open: fn(&Path) -> Result<Services, files::
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
     let setup = MemberSetup::new("one");
-    let (member, root) = (start(&setup).await, setup.data_dir());
+    let member = start(&setup).await;
+    let root = setup.data_dir();
     suite::fill(&member.services()).await;
     let bytes = save_snapshot(&member).await;
     assert!(matches!(files::directory(&root), Err(files::Error::InUse(_))));
@@ -120,7 +123,8 @@ async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_that_are_only_in_the_log_are_visible() {
     let setup = MemberSetup::new("one");
-    let (member, root) = (start(&setup).await, setup.data_dir());
+    let member = start(&setup).await;
+    let root = setup.data_dir();
     suite::fill(&member.services()).await;
     // After a crash, the engine may contain none of the entries. Simulate that with a copy that has
     // only the member's WAL.
@@ -134,8 +138,10 @@ async fn entries_that_are_only_in_the_log_are_visible() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
-    let (setup, caller) = (MemberSetup::new("one"), Caller::default());
-    let (root, log) = (setup.data_dir(), setup.dir.path().join("log"));
+    let setup = MemberSetup::new("one");
+    let caller = Caller::default();
+    let root = setup.data_dir();
+    let log = setup.dir.path().join("log");
     let member = start(&setup).await;
     let old = setup.dir.path().join("old");
     copy_log(&root.join("member/wal"), &old);
@@ -157,7 +163,8 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     suite::read_only(files::directory_with_log(&root, &log).expect("the log fits")).await;
 
     // With the stale WAL, a snapshot can be salvaged, but not saved.
-    let (parts, file) = (Parts::compiled_in(), setup.dir.path().join("saved.db"));
+    let parts = Parts::compiled_in();
+    let file = setup.dir.path().join("saved.db");
     let stale =
         datadir::etcd::SnapshotSave { data_dir: root.clone(), wal_dir: None, file: file.clone() };
     let error = stale.run(&parts, &mut |_| {}).expect_err("the log is stale").to_string();
@@ -171,10 +178,12 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_ranges_are_read_in_chunks() {
-    let (setup, caller) = (MemberSetup::new("one"), Caller::default());
+    let setup = MemberSetup::new("one");
+    let caller = Caller::default();
     let member = start(&setup).await;
     for nth in 0..16_u8 {
-        let (key, value) = (vec![b'k', nth].into(), vec![nth; 256 << 10].into());
+        let key = vec![b'k', nth].into();
+        let value = vec![nth; 256 << 10].into();
         let put = pb::PutRequest { key, value, ..pb::PutRequest::default() };
         member.services().kv.put(&caller, put).await.expect("the put succeeds");
     }

@@ -146,15 +146,14 @@ impl JsonResponses {
     ) -> Self {
         let bytes = response.body().message_bytes();
         let reservation = Unsent::reserved(connection, PayloadKind::Answer, bytes);
-        let (messages, descriptor) = (
-            GrpcMessageReader::for_method(method, response),
-            json::method_descriptor(method).output(),
-        );
+        let messages = GrpcMessageReader::for_method(method, response);
+        let descriptor = json::method_descriptor(method).output();
         let holder = connection.budget.holder().filter(|_| reservation.is_some());
         let grant = holder.map_or_else(Grant::default, |holder| {
             holder.memory().charge(Purpose::Gateway, bytes.saturating_mul(CONVERSION_MEMORY_FACTOR))
         });
-        let (connection, deadline) = (Arc::clone(connection), Deadline::default());
+        let connection = Arc::clone(connection);
+        let deadline = Deadline::default();
         Self { messages, reservation, grant, descriptor, connection, deadline }
     }
 
@@ -171,7 +170,8 @@ impl JsonResponses {
                 return Some(Err(exceeded));
             }
         };
-        let (descriptor, bytes) = (self.descriptor.clone(), message.len());
+        let descriptor = self.descriptor.clone();
+        let bytes = message.len();
         let reserve = || Unsent::reserved(&self.connection, PayloadKind::Answer, bytes);
         let reservation = self.reservation.take().or_else(reserve);
         let text = offload_if_large(bytes, move || json::write(&descriptor, &message)).await;

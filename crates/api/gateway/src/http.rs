@@ -157,7 +157,9 @@ async fn read_body(
     let expected_bytes =
         expected_bytes.map_or(bytes_max, |received_bytes| received_bytes.min(bytes_max));
     let mut body = body.into_data_stream();
-    let (mut text, mut received_bytes, mut reservation) = (BytesMut::new(), 0, None);
+    let mut text = BytesMut::new();
+    let mut received_bytes = 0;
+    let mut reservation = None;
     while let Some(Ok(data)) = body.next().await {
         received_bytes += data.len();
         if received_bytes <= bytes_max {

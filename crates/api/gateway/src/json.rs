@@ -59,7 +59,8 @@ pub(crate) fn write(descriptor: &MessageDescriptor, message: &[u8]) -> Result<St
 
 /// Converts an error to JSON.
 pub(crate) fn write_status(status: &Status) -> String {
-    let (code, message) = (i32::from(status.code()), Value::from(status.message()));
+    let code = i32::from(status.code());
+    let message = Value::from(status.message());
     format!("{{\"code\":{code},\"message\":{message}}}")
 }
 
@@ -101,7 +102,8 @@ impl ObjectWriter {
                 write!(json, "\"{}\":{list_start}", field.name()).ok()?;
             }
             write_value(&field.kind(), value, json)?;
-            (self.previous, message) = (Some(field), rest);
+            self.previous = Some(field);
+            message = rest;
         }
         Some(message)
     }

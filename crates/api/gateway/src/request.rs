@@ -89,7 +89,8 @@ impl<'a> RequestEncoder<'a> {
         if depth > DEPTH_MAX {
             return Err(JsonProblem::TooDeep);
         }
-        let (mut seen_fields, mut seen_oneofs) = (Vec::new(), Vec::new());
+        let mut seen_fields = Vec::new();
+        let mut seen_oneofs = Vec::new();
         let mut has_more = self.consume_opening("{", "}")?;
         while has_more {
             let name = parse_string(self.next_value()?).ok_or(JsonProblem::ExpectedFieldName)?;
@@ -125,8 +126,8 @@ impl<'a> RequestEncoder<'a> {
         while has_more {
             if let Kind::Message(kind) = field.kind() {
                 encode_key(field.number(), WireType::LengthDelimited, &mut self.output);
-                let (index, start) =
-                    (self.length_prefixes.len(), self.output.len() + self.length_prefix_bytes);
+                let index = self.length_prefixes.len();
+                let start = self.output.len() + self.length_prefix_bytes;
                 self.length_prefixes.push((self.output.len(), 0));
                 self.encode_message(&kind, depth + 1)?;
                 let length = (self.output.len() + self.length_prefix_bytes - start) as u64;

@@ -283,7 +283,8 @@ async fn send_in_fragments(
     mut outgoing: impl Sink<Message, Error = Error> + Unpin,
 ) -> Result<(), Error> {
     let fragment = |text, opcode, is_last| Frame::message(text, OpCode::Data(opcode), is_last);
-    let (mut text, mut opcode) = (pin!(text), Data::Text);
+    let mut text = pin!(text);
+    let mut opcode = Data::Text;
     while let Some(chunk) = text.next().await {
         let chunk = chunk.map_err(io::Error::other)?;
         outgoing.send(Message::Frame(fragment(chunk, opcode, false))).await?;

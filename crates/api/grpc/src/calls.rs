@@ -131,8 +131,8 @@ impl GrpcFrontEnd for Grpc {
         connection: &Arc<Connection>,
         request: Request<axum::body::Body>,
     ) -> port::ResponseFuture<GrpcBody> {
-        let (dispatcher, caller) =
-            (Arc::clone(&self.0), Caller::new(connection, request.headers()));
+        let dispatcher = Arc::clone(&self.0);
+        let caller = Caller::new(connection, request.headers());
         self.with_gzip(connection, Box::new(request), |request| {
             Box::pin(async move {
                 let response = match unary::check_encoding(request.headers()) {
@@ -196,7 +196,8 @@ impl Dispatcher {
             }
             Err(status) => Err(status),
         };
-        let (elapsed, payload_kind) = (call.started_at().elapsed(), stats.payload_kind());
+        let elapsed = call.started_at().elapsed();
+        let payload_kind = stats.payload_kind();
         if elapsed > *slow_request {
             let bytes = response.as_ref().map_or(0, |response| response.body().message_bytes());
             stats.log(method, caller.connection.address, elapsed, bytes);
@@ -262,7 +263,8 @@ impl Dispatcher {
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
         let mut grpc = self.tonic_server(method, caller);
-        let (open_stream, request) = (OneShotService(method, Some(open_stream)), *request);
+        let open_stream = OneShotService(method, Some(open_stream));
+        let request = *request;
         Box::pin(
             async move { check_stream_status(grpc.server_streaming(open_stream, request).await) },
         )

@@ -108,13 +108,15 @@ impl HttpBody for GzipBody {
 impl GzipBody {
     /// Consumes some input, and returns any bytes that are ready to be sent.
     fn step(&mut self) -> io::Result<Option<Bytes>> {
-        let (input, initial_state) = (&mut self.input, CompressionState::Prefix(Vec::new()));
+        let input = &mut self.input;
+        let initial_state = CompressionState::Prefix(Vec::new());
         let available = input.chunk().len().min(TIME_SLICE_BYTES);
         match &mut self.state {
             CompressionState::Prefix(bytes) => {
                 bytes.put(input.take(PREFIX_BYTES - bytes.len()));
                 let Some(mut length) = bytes.get(1..PREFIX_BYTES) else { return Ok(None) };
-                let (remaining, bytes) = (length.get_u32() as usize, std::mem::take(bytes));
+                let remaining = length.get_u32() as usize;
+                let bytes = std::mem::take(bytes);
                 match remaining {
                     // grpc-go does not compress an empty message either.
                     0 => {}
@@ -178,7 +180,8 @@ mod tests {
         let mut sent = response.into_body().collect().await.unwrap().to_bytes();
         let mut compressed = Vec::new();
         for length in lengths {
-            let (is_compressed, sent_length) = (sent.get_u8() == 1, sent.get_u32() as usize);
+            let is_compressed = sent.get_u8() == 1;
+            let sent_length = sent.get_u32() as usize;
             let mut message = sent.split_to(sent_length).to_vec();
             if is_compressed {
                 let gzipped = std::mem::take(&mut message);

@@ -55,7 +55,8 @@ impl HttpBody for WatchBody {
             let chunk = chunk.unwrap_or_else(|| Err(Status::ok("")));
             let start = buffer.len();
             if let Err(status) = chunk.and_then(|chunk| encode_chunk(&chunk, &mut buffer)) {
-                (self.chunks, self.status) = (None, Some(status));
+                self.chunks = None;
+                self.status = Some(status);
             }
             if buffer.len() - start >= LARGE_CHUNK_BYTES {
                 break;

@@ -86,7 +86,8 @@ impl RequestDecompressor {
     }
 
     fn decompress(&mut self, message: &[u8]) -> Result<Bytes, Status> {
-        let (mut decompressed, bytes_max) = (vec![0; PREFIX_BYTES], self.bytes_max);
+        let mut decompressed = vec![0; PREFIX_BYTES];
+        let bytes_max = self.bytes_max;
         let mut reader = MultiGzDecoder::new(&message[PREFIX_BYTES..]).take(bytes_max as u64 + 1);
         let length = reader.read_to_end(&mut decompressed).map_err(|error| {
             Status::internal(format!("grpc: failed to read decompressed data: {error}"))

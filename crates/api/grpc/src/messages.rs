@@ -95,7 +95,8 @@ impl MessageTracker {
             if !prefix_rest.is_empty() {
                 let size = prefix_rest.len().min(data.len());
                 prefix_rest[..size].copy_from_slice(&data[..size]);
-                (self.prefix_received, data) = (self.prefix_received + size, &data[size..]);
+                self.prefix_received += size;
+                data = &data[size..];
                 if self.prefix_received < PREFIX_BYTES {
                     break;
                 }
@@ -103,7 +104,8 @@ impl MessageTracker {
                 self.remaining = u32::from_be_bytes(length) as usize;
             }
             let size = self.remaining.min(data.len());
-            (self.remaining, data) = (self.remaining - size, &data[size..]);
+            self.remaining -= size;
+            data = &data[size..];
             if self.remaining == 0 {
                 *self = Self::default();
             }
@@ -134,7 +136,8 @@ mod tests {
         let connection = Arc::default();
         let stream = [prefix(3), vec![1; 3], prefix(0), prefix(9_000), vec![2; 9_000]].concat();
         for size in [1, 4, 7, 4_096, stream.len()] {
-            let (mut tracker, mut reserved) = (MessageTracker::default(), false);
+            let mut tracker = MessageTracker::default();
+            let mut reserved = false;
             for frame in stream.chunks(size) {
                 tracker
                     .advance(frame, &connection, BYTES_MAX)

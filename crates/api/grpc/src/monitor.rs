@@ -186,7 +186,9 @@ impl ActiveCall<&CallMetrics> {
         call_metrics: &Arc<CallMetrics>,
     ) -> ActiveCall<Arc<CallMetrics>> {
         self.is_active = false;
-        let (method, started_at, traces) = (self.method, self.started_at, self.traces.clone());
+        let method = self.method;
+        let started_at = self.started_at;
+        let traces = self.traces.clone();
         ActiveCall {
             call_metrics: Arc::clone(call_metrics),
             method,
@@ -215,10 +217,8 @@ impl CallMetrics {
                 .map(|method_metrics| method_metrics.counts.sum(|counters| count(counters).get()))
                 .sum::<u64>()
         };
-        let (received, sent) = (
-            sum_all(|method_metrics| &method_metrics.received_bytes),
-            sum_all(|method_metrics| &method_metrics.sent_bytes),
-        );
+        let received = sum_all(|method_metrics| &method_metrics.received_bytes);
+        let sent = sum_all(|method_metrics| &method_metrics.sent_bytes);
         page.add("etcd_network_client_grpc_received_bytes_total", &[], received);
         page.add("etcd_network_client_grpc_sent_bytes_total", &[], sent);
         let versions = self.versions.iter().filter_map(OnceLock::get).chain([&self.unversioned]);

@@ -71,7 +71,8 @@ impl RequestStats {
     ) {
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         let Self { request, count, .. } = self;
-        let (bytes, response_bytes) = (signed(request.len()), signed(response_bytes));
+        let bytes = signed(request.len());
+        let response_bytes = signed(response_bytes);
         // The four numbers are the request count and size, then the response count and size.
         let described = match method {
             Method::KvRange => RangeRequest::decode(request)

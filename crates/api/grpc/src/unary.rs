@@ -270,7 +270,8 @@ pub(crate) async fn read_message(
 ) -> Result<(Bytes, Option<RequestGrant<'_>>), Status> {
     let mut body = pin!(body);
     let mut message = MessageAssembler::default();
-    let (mut partial_guard, mut grant) = (None, None);
+    let mut partial_guard = None;
+    let mut grant = None;
     // Some clients end a request with a separate, empty frame. Wait for that frame, because it
     // would otherwise arrive on a closed stream.
     while !body.is_end_stream() {
@@ -286,7 +287,8 @@ pub(crate) async fn read_message(
             && let Some(length) = message.length_if_unfinished()
         {
             let reserved = RequestGrant::for_unfinished(budget, Purpose::Request, length).await?;
-            (partial_guard, grant) = (Some(reserved.0), reserved.1);
+            partial_guard = Some(reserved.0);
+            grant = reserved.1;
         }
     }
     let message = message.finish()?;

@@ -84,7 +84,8 @@ impl KeepAliveLayer {
         let shared = SharedStream { renewals: renewals.downgrade(), failure: failure.clone() };
         streams.insert(stream_key.clone(), shared);
         drop(streams);
-        let (upstream, caller) = (Arc::clone(&self.upstream), detached(caller));
+        let upstream = Arc::clone(&self.upstream);
+        let caller = detached(caller);
         let streams = Arc::clone(&self.streams);
         tokio::spawn(async move {
             let mut in_flight = InFlightRenewals::default();
@@ -261,7 +262,8 @@ fn open_upstream(
     let (sender, mut ids) = mpsc::unbounded_channel::<i64>();
     let requests = stream::poll_fn(move |context| ids.poll_recv(context));
     let requests: Messages<_> = requests.map(|id| Ok(pb::LeaseKeepAliveRequest { id })).boxed();
-    let (upstream, caller) = (Arc::clone(upstream), caller.clone());
+    let upstream = Arc::clone(upstream);
+    let caller = caller.clone();
     let call = async move { upstream.lease_keep_alive(&caller, requests).await };
     (sender, stream::once(call).try_flatten().boxed())
 }

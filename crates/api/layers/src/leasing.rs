@@ -54,8 +54,8 @@ const ACQUIRE_QUEUE_MAX: usize = 256;
 #[must_use]
 pub fn leasing(mut services: Services, prefix: &[u8]) -> (Services, KeyOwner) {
     assert!(!prefix.is_empty(), "the leasing prefix must not be empty");
-    let (prefix, owned) =
-        (KeyPrefix(KeyRange::with_prefix(prefix)), Arc::new(OwnedKeys::default()));
+    let prefix = KeyPrefix(KeyRange::with_prefix(prefix));
+    let owned = Arc::new(OwnedKeys::default());
     let (acquire_queue, queue) = mpsc::channel(ACQUIRE_QUEUE_MAX);
     let owner = KeyOwner::new(services.clone(), prefix.clone(), Arc::clone(&owned), queue);
     let writes = GuardedWrites { upstream: services.clone(), prefix, owned: Arc::clone(&owned) };
@@ -168,7 +168,8 @@ impl Kv for LeasingKv {
 /// Returns whether this is an anonymous read of the current value of a single key. `limit` is
 /// ignored, because it does not affect the response.
 fn is_plain_get(caller: &Caller, request: &pb::RangeRequest) -> bool {
-    let (key, limit) = (request.key.clone(), request.limit);
+    let key = request.key.clone();
+    let limit = request.limit;
     caller.token.is_none()
         && caller.connection.certificate.is_none()
         && key.len() <= KEY_BYTES_MAX

@@ -91,7 +91,8 @@ pub(crate) struct ScriptedUpstream {
 }
 
 pub(crate) fn scripted_upstream() -> (Arc<ScriptedUpstream>, Services) {
-    let (upstream, mut services) = (Arc::new(ScriptedUpstream::default()), Services::default());
+    let upstream = Arc::new(ScriptedUpstream::default());
+    let mut services = Services::default();
     services.kv = upstream.clone();
     services.watch = upstream.clone();
     services.lease = upstream.clone();

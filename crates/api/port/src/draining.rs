@@ -52,7 +52,8 @@ async fn drain(body: Body) {
     if body.is_end_stream() {
         return;
     }
-    let (mut chunks, mut bytes) = (body.into_data_stream(), 0);
+    let mut chunks = body.into_data_stream();
+    let mut bytes = 0;
     let discard = async {
         while bytes <= DRAINED_BYTES_MAX
             && let Some(Ok(chunk)) = chunks.next().await

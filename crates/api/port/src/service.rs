@@ -223,7 +223,8 @@ impl<C: GrpcFrontEnd> Port<C> {
         {
             return self.routes.grpc.serve(method, &self.connection, request);
         }
-        let (routes, connection) = (Arc::clone(&self.routes), Arc::clone(&self.connection));
+        let routes = Arc::clone(&self.routes);
+        let connection = Arc::clone(&self.connection);
         let request = request.map(Body::new);
         if let Some(method) =
             OwnMethod::of(request.uri().path()).filter(|_| is_served && is_grpc_call)

@@ -42,7 +42,8 @@ pub(crate) async fn serve_enable(call: &V2Call) -> Result<Response, HttpError> {
         let enabled = is_enabled(&AuthRecords::open(call).await?).await?;
         return Ok(json_response(StatusCode::OK, json_line(&json!({ "enabled": enabled }))));
     }
-    let (records, should_enable) = (AuthRecords::open_as_root(call).await?, call.verb == Verb::PUT);
+    let records = AuthRecords::open_as_root(call).await?;
+    let should_enable = call.verb == Verb::PUT;
     let existing = records.get::<bool>(enabled_path()).await?;
     if existing.as_ref().is_some_and(|existing| existing.record) == should_enable {
         return Err(conflict(if should_enable { "already enabled" } else { "already disabled" }));
@@ -68,7 +69,8 @@ pub(crate) async fn users(call: &V2Call) -> Result<Response, HttpError> {
     let mut users = Vec::new();
     for user in records.get_all::<User>(USERS).await? {
         // `completed` adds the root role to the root user, who always has it.
-        let (User { user, roles: names, .. }, mut roles) = (user.completed(), Vec::new());
+        let User { user, roles: names, .. } = user.completed();
+        let mut roles = Vec::new();
         for name in names.unwrap_or_default() {
             roles.extend(find_role(&records, &name).await?);
         }

@@ -109,7 +109,9 @@ async fn read_body(
     // the error response.
     let drain_max = bytes_max.saturating_mul(2);
     let mut chunks = body.into_data_stream();
-    let (mut buffer, mut length, mut reservation) = (Vec::new(), 0, None);
+    let mut buffer = Vec::new();
+    let mut length = 0;
+    let mut reservation = None;
     while length <= drain_max
         && let Some(chunk) = chunks.next().await
     {

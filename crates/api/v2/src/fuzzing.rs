@@ -9,7 +9,8 @@ use crate::keys::KeyRequest;
 /// Returns the `value` field if `path` and the form in `text` are a valid key request for at least
 /// one HTTP method.
 pub fn value(path: &[u8], text: &[u8]) -> Option<Vec<u8>> {
-    let (key, mut form) = (percent_unescape(path).ok()?, FormFields::default());
+    let key = percent_unescape(path).ok()?;
+    let mut form = FormFields::default();
     form.add(text).ok()?;
     let verbs = [Verb::GET, Verb::PUT, Verb::POST, Verb::DELETE];
     let are_valid = verbs.map(|verb| KeyRequest::parse(&form, &verb, &key).is_ok());

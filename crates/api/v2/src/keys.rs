@@ -90,7 +90,8 @@ async fn try_serve(call: &V2Call, key: &[u8]) -> Result<Response, KeyErrorBody> 
         (None, Some(wait_index)) => watch(call, &*session, &params, wait_index).await?,
         (None, None) => read(call, &*session, &params.query).await?,
     };
-    let (mut response, position) = (json_response(status, body), call.store.position());
+    let mut response = json_response(status, body);
+    let position = call.store.position();
     for (name, number) in
         [(ETCD_INDEX, index), (RAFT_INDEX, position.raft_index), (RAFT_TERM, position.raft_term)]
     {
@@ -171,8 +172,10 @@ impl KeyRequest {
         let is_recursive = is_set("recursive")?;
         // Only validate `sorted`, because listings are always sorted.
         is_set("sorted")?;
-        let (is_watch, is_directory) = (is_set("wait")?, is_set("dir")?);
-        let (is_linearizable, is_stream) = (is_set("quorum")?, is_set("stream")?);
+        let is_watch = is_set("wait")?;
+        let is_directory = is_set("dir")?;
+        let is_linearizable = is_set("quorum")?;
+        let is_stream = is_set("stream")?;
         if is_watch && *verb != Verb::GET {
             let cause = "\"wait\" can only be used with GET requests";
             return Err(KeyErrorBody::new(INVALID_FIELD, cause));
@@ -198,10 +201,14 @@ impl KeyRequest {
         query.is_linearizable = is_linearizable;
         let write = write_method(verb).map(|method| {
             let mut request = Request::new(method, &query.path);
-            (request.value, request.prev_value) = (form.value("value"), form.value("prevValue"));
-            (request.prev_index, request.prev_exist) = (prev_index, prev_exist);
-            (request.is_directory, request.is_recursive) = (is_directory, is_recursive);
-            (request.is_refresh, request.expiry_ns) = (is_refresh, ttl_s.map_or(0, expiry_ns));
+            request.value = form.value("value");
+            request.prev_value = form.value("prevValue");
+            request.prev_index = prev_index;
+            request.prev_exist = prev_exist;
+            request.is_directory = is_directory;
+            request.is_recursive = is_recursive;
+            request.is_refresh = is_refresh;
+            request.expiry_ns = ttl_s.map_or(0, expiry_ns);
             request
         });
         // As in etcd, `quorum=true` overrides `wait=true`.

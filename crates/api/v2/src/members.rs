@@ -52,7 +52,8 @@ pub(crate) async fn serve(
     if call.verb == Verb::GET {
         return serve_get(&*session, name).await;
     }
-    let (caller, cluster) = (session.administrator().await?, &services.cluster);
+    let caller = session.administrator().await?;
+    let cluster = &services.cluster;
     if call.verb == Verb::POST {
         let request = MemberAddRequest { peer_urls: peer_urls(call)?, is_learner: false };
         let added = cluster.member_add(&caller, request).await.map_err(membership_error)?;

@@ -65,7 +65,8 @@ impl Batch {
 
     /// Sets the value of a key.
     pub fn put(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         self.push(table, Operation::Put { key, value });
     }
 

@@ -254,7 +254,8 @@ impl View for MemView {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
         let Some(tree) = self.tables.get(&table.id) else { return Ok(()) };
-        let (mut low, mut high) = (bounds.0.map(<[u8]>::to_vec), bounds.1.map(<[u8]>::to_vec));
+        let mut low = bounds.0.map(<[u8]>::to_vec);
+        let mut high = bounds.1.map(<[u8]>::to_vec);
         loop {
             let within = (low.as_ref().map(Vec::as_slice), high.as_ref().map(Vec::as_slice));
             let mut seek_target = None;

@@ -153,7 +153,8 @@ impl home::ContentStore for FjallContentStore {
     }
 
     fn stats(&self) -> Stats {
-        let (disk_bytes, unflushed) = (self.dir.disk_bytes(), self.database.write_buffer_size());
+        let disk_bytes = self.dir.disk_bytes();
+        let unflushed = self.database.write_buffer_size();
         Stats {
             disk_bytes,
             // The current SST files, plus the unflushed data.

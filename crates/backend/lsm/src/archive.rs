@@ -18,7 +18,8 @@ const SECTIONS_MAX: u32 = 1 << 10;
 
 /// Checks that it is safe to open an archive with `sfa`, which detects all other damage.
 pub(crate) fn check_section_count(mut archive: impl Read + Seek) -> io::Result<()> {
-    let (mut position, mut count) = ([0; 8], [0; 4]);
+    let mut position = [0; 8];
+    let mut count = [0; 4];
     let trailer_fields = archive.seek(SeekFrom::End(-16))?;
     archive.read_exact(&mut position)?;
     let position = u64::from_le_bytes(position);

@@ -52,7 +52,8 @@ pub(crate) fn write_in_parallel(
             doing: "starting the thread lsm-fill".into(),
             error: error.to_string(),
         })?;
-        let (send_result, mut files) = (send_records(records, sender), Vec::new());
+        let send_result = send_records(records, sender);
+        let mut files = Vec::new();
         for writer in writers {
             files.extend(writer.join().unwrap_or_else(|cause| panic::resume_unwind(cause))?);
         }
@@ -75,7 +76,8 @@ fn send_records(
     records: impl Iterator<Item = Result<InternalValue, Fault>>,
     sender: mpsc::SyncSender<Vec<InternalValue>>,
 ) -> Result<(), Fault> {
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     for record in records {
         let record = record?;
         bytes += size_of_val(&record) + record.key.user_key.len() + record.value.len();
@@ -161,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_failing_source_leaves_no_files() {
-        let ((_temp_dir, dir), fault) = (dir(), Fault::Full { doing: "reading".into() });
+        let (_temp_dir, dir) = dir();
+        let fault = Fault::Full { doing: "reading".into() };
         let failing = records().take(2_500).chain([Err(fault.clone())]);
         assert_eq!(write_in_parallel(&dir, FILE_BYTES, failing).err(), Some(fault));
         assert_eq!(fs::read_dir(dir.sst_dir()).unwrap().count(), 0);

@@ -156,7 +156,8 @@ impl LsmBackend {
     pub fn open(directory: &Path, options: Options) -> Result<Self, Fault> {
         assert!(options.memtable_bytes > 0, "`memtable_bytes` must not be zero");
         let space = Arc::new(MergeSpace::for_path(directory.to_path_buf()));
-        let (stop, throttle) = (StopFlag::default(), IoThrottle::default());
+        let stop = StopFlag::default();
+        let throttle = IoThrottle::default();
         let file_bytes = options.memtable_bytes.max(FILE_BYTES_MIN);
         let merge_context = MergeContext { stop, space, throttle, file_bytes };
         let mut storage_dir = StorageDir::open(directory, STORAGE_DIR_KIND)?;
@@ -255,7 +256,8 @@ impl Backend for LsmBackend {
             return Ok(());
         }
         let _write_guard = self.shared.storage_dir.lock();
-        let (tree, bytes) = (self.shared.tree(), batch.bytes() as u64);
+        let tree = self.shared.tree();
+        let bytes = batch.bytes() as u64;
         tree.write(batch).map_err(|fault| self.shared.fail(fault))?;
         self.shared.apply_backpressure(&tree, bytes)
     }

@@ -146,11 +146,13 @@ impl FileGuard {
     /// Opens the finished file for reading. `base_seqno` is added to the sequence numbers of its
     /// records.
     pub(crate) fn open(mut self, checksum: Checksum, base_seqno: u64) -> Result<SstFile, Fault> {
-        let (path, TreeDir { tree_id, cache, descriptors, .. }) = (self.path(), &*self.dir);
+        let path = self.path();
+        let TreeDir { tree_id, cache, descriptors, .. } = &*self.dir;
         if base_seqno > BASE_SEQNO_MAX {
             return Err(fault::corrupt(&path, "its sequence numbers are too high"));
         }
-        let (cache, descriptors) = (Arc::clone(cache), Some(Arc::clone(descriptors)));
+        let cache = Arc::clone(cache);
+        let descriptors = Some(Arc::clone(descriptors));
         // Do not pin the filter or the index in memory. The block cache holds their hot partitions.
         let recover = || {
             check_section_count(fs::File::open(&path)?)?;
@@ -250,7 +252,8 @@ impl FileSummary for SstFile {
     }
 
     fn stats(&self) -> FileStats {
-        let (records, tombstones) = (self.metadata.item_count, self.metadata.tombstone_count);
+        let records = self.metadata.item_count;
+        let tombstones = self.metadata.tombstone_count;
         FileStats { bytes: self.metadata.file_size, records, tombstones }
     }
 }

@@ -78,8 +78,10 @@ pub fn install_image(dir: &Path, chunks: Vec<Bytes>) -> Result<Vec<Record>, Faul
     let mut image = IncomingImage::new(tree_dir(dir), context, &[TABLE])?;
     chunks.into_iter().try_for_each(|chunk| image.write(chunk))?;
     let view = image.finish()?.view();
-    let (mut ascending, mut descending) = (Vec::new(), Vec::new());
-    let (all, projection) = ((Unbounded, Unbounded), Projection::Records);
+    let mut ascending = Vec::new();
+    let mut descending = Vec::new();
+    let all = (Unbounded, Unbounded);
+    let projection = Projection::Records;
     // Unlike `scan`, `scan_once` reads ahead and bypasses the block cache.
     view.scan_once(TABLE, all, Direction::Ascending, projection, &mut push_to(&mut ascending))?;
     view.scan(TABLE, all, Direction::Descending, projection, &mut push_to(&mut descending))?;

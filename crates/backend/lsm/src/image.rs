@@ -68,7 +68,8 @@ impl OutgoingImage {
 
     fn start_file(&mut self, file: &SstFile) -> io::Result<Bytes> {
         let handle = fs::File::open(&*file.path)?;
-        let (length, entry) = (handle.metadata()?.len(), file.manifest_entry());
+        let length = handle.metadata()?.len();
+        let entry = file.manifest_entry();
         let mut chunk = vec![FILE_TAG];
         chunk.put_u64_le(entry.id);
         chunk.put_u128_le(entry.checksum.into_u128());

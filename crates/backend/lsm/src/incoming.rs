@@ -83,7 +83,8 @@ impl IncomingImage {
         if chunk.len() != 3 * size_of::<u64>() + size_of::<u128>() {
             return Err(corrupt_image("the header of a file is malformed"));
         }
-        let (id, checksum) = (chunk.get_u64_le(), Checksum::from_raw(chunk.get_u128_le()));
+        let id = chunk.get_u64_le();
+        let checksum = Checksum::from_raw(chunk.get_u128_le());
         let entry =
             ManifestEntry { id, checksum, base_seqno: chunk.get_u64_le(), created_ns: None };
         // An SST file embeds its ID, so it must keep the ID that it had on the sender.
@@ -93,7 +94,8 @@ impl IncomingImage {
             io::ErrorKind::AlreadyExists => corrupt_image("two of its files have the same ID"),
             _ => fault::io("creating", &guard.path(), &error),
         })?;
-        let (length, checksum) = (chunk.get_u64_le(), Box::default());
+        let length = chunk.get_u64_le();
+        let checksum = Box::default();
         self.current_file =
             Some(IncomingFile { handle, guard, entry, length, written: 0, checksum });
         Ok(())

@@ -58,8 +58,8 @@ impl MemtableIndex {
             Err(position) => {
                 leaf.abbreviations.copy_within(position..leaf.len, position + 1);
                 leaf.ids.copy_within(position..leaf.len, position + 1);
-                (leaf.abbreviations[position], leaf.ids[position]) =
-                    (abbreviate(key, leaf.prefix_len), update(None));
+                leaf.abbreviations[position] = abbreviate(key, leaf.prefix_len);
+                leaf.ids[position] = update(None);
                 leaf.len += 1;
                 if leaf.len == LEAF_KEYS_MAX {
                     // For an append, move only the new key. An even split would leave every leaf of
@@ -128,8 +128,8 @@ impl MemtableIndex {
         upper.len = LEAF_KEYS_MAX - split_at;
         upper.abbreviations.copy_within(split_at.., 0);
         upper.ids.copy_within(split_at.., 0);
-        let (last_lower_key, first_upper_key) =
-            (key_of(lower.ids[split_at - 1]), key_of(upper.ids[0]));
+        let last_lower_key = key_of(lower.ids[split_at - 1]);
+        let first_upper_key = key_of(upper.ids[0]);
         // The new leaf's lower bound is the shortest prefix of its first key that sorts after the
         // previous leaf's last key.
         let start = self.lower_bounds.len();
@@ -153,8 +153,8 @@ impl IndexLeaf {
     /// Returns the position of `key`, or the position at which to insert it, like `binary_search`.
     /// The key must be in the leaf's range.
     fn search<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Result<usize, usize> {
-        let (target, abbreviations) =
-            (abbreviate(key, self.prefix_len), &self.abbreviations[..self.len]);
+        let target = abbreviate(key, self.prefix_len);
+        let abbreviations = &self.abbreviations[..self.len];
         // Fast path for appends, which are common.
         let is_below =
             |last: &u64| *last < target || *last == target && key_of(self.ids[self.len - 1]) < key;
@@ -216,7 +216,8 @@ mod tests {
     fn appended_keys_fill_their_leaves_and_other_inserts_split_them_in_half() {
         let keys = Vec::from_iter((0..64).map(|number| [7, number]));
         let leaf_lengths = |ids: Vec<u32>| {
-            let (mut index, key_of) = (MemtableIndex::default(), |id: u32| &keys[id as usize][..]);
+            let mut index = MemtableIndex::default();
+            let key_of = |id: u32| &keys[id as usize][..];
             ids.into_iter().for_each(|id| index.set(key_of(id), key_of, |_| id));
             Vec::from_iter(index.leaves.iter().map(|(_, leaf)| leaf.len))
         };
@@ -235,7 +236,8 @@ mod tests {
                 _ => {}
             }
             let key_of = |at: u32| &keys[at as usize][..];
-            let (mut index, mut map) = (MemtableIndex::default(), BTreeMap::<Vec<u8>, u32>::new());
+            let mut index = MemtableIndex::default();
+            let mut map = BTreeMap::<Vec<u8>, u32>::new();
             for (number, new_key) in (0..).zip(&keys) {
                 let probe = &key(&mut rng)[..];
                 assert_eq!(index.get(probe, key_of), map.get(probe).copied());

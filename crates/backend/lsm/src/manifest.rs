@@ -133,8 +133,8 @@ impl TreeManifest {
         let encoded = encode(runs, flush_id).expect("writing to a `Vec` cannot fail");
         let pointer =
             [&version.to_le_bytes()[..], &xxh3_128(&encoded).to_le_bytes(), &[XXH3]].concat();
-        let (temp_path, current_path) =
-            (self.tree_dir.join(TEMP_NAME), self.tree_dir.join("current"));
+        let temp_path = self.tree_dir.join(TEMP_NAME);
+        let current_path = self.tree_dir.join("current");
         for (path, bytes) in [(&self.version_path(version), &encoded), (&temp_path, &pointer)] {
             let write = |mut file: fs::File| file.write_all(bytes).and_then(|()| file.sync_all());
             let written = fs::File::create(path).and_then(write);
@@ -190,7 +190,8 @@ impl Drop for TreeManifest {
 fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::Error> {
     let mut levels: [&[Vec<SstFile>]; LEVELS as usize] = Default::default();
     (levels[LEVELS as usize - 1], levels[0]) = runs.split_at(runs.len().min(1));
-    let (mut tables, mut created) = (vec![LEVELS], Vec::new());
+    let mut tables = vec![LEVELS];
+    let mut created = Vec::new();
     for level in levels {
         tables.put_u8(u8::try_from(level.len()).expect("writes stall before a tree has 255 runs"));
         for run in level.iter().rev() {
@@ -228,7 +229,8 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(Vec<ManifestEntry>, Option<u64>)
     };
     let is_known = FORMAT_SECTIONS.into_iter().all(|(name, bytes)| section(name) == Some(bytes));
     let flush_id = section("flush_id").and_then(|mut id| id.try_get_u64_le().ok());
-    let (tables, created) = (section("tables").filter(|_| is_known)?, section("created"));
+    let tables = section("tables").filter(|_| is_known)?;
+    let created = section("created");
     Some((decode_files(tables, created.unwrap_or_default()).ok()?, flush_id))
 }
 
@@ -237,10 +239,11 @@ fn decode_files(mut bytes: &[u8], mut created: &[u8]) -> Result<Vec<ManifestEntr
     for _level in 0..bytes.try_get_u8()? {
         for _run in 0..bytes.try_get_u8()? {
             for _ in 0..bytes.try_get_u32_le()? {
-                let (id, _kind) = (bytes.try_get_u64_le()?, bytes.try_get_u8()?);
+                let id = bytes.try_get_u64_le()?;
+                let _kind = bytes.try_get_u8()?;
                 let checksum = Checksum::from_raw(bytes.try_get_u128_le()?);
-                let (base_seqno, created_ns) =
-                    (bytes.try_get_u64_le()?, created.try_get_u64_le().ok());
+                let base_seqno = bytes.try_get_u64_le()?;
+                let created_ns = created.try_get_u64_le().ok();
                 files.push(ManifestEntry { id, checksum, base_seqno, created_ns });
             }
         }

@@ -355,15 +355,18 @@ mod tests {
             (0..10).map(|key| (TABLE, vec![key].into(), Some("value".into()))).collect(),
             1,
         );
-        let (record, index_entry) = (2 + "value".len(), 24);
+        let record = 2 + "value".len();
+        let index_entry = 24;
         let changes = 10 * (record + size_of::<KeyVersion>() + index_entry);
         assert_eq!(memtable.size(), (size_of::<Bytes>() + changes) as u64);
     }
 
     #[test]
     fn a_large_value_is_copied_only_if_it_shares_its_buffer() {
-        let (unshared, buffer) = (Bytes::from(vec![1; 4000]), Bytes::from(vec![2; 9000]));
-        let (address, memtable) = (unshared.as_ptr(), Memtable::new());
+        let unshared = Bytes::from(vec![1; 4000]);
+        let buffer = Bytes::from(vec![2; 9000]);
+        let address = unshared.as_ptr();
+        let memtable = Memtable::new();
         let change = |key: u8, value: Bytes| (TABLE, Bytes::from(vec![key]), Some(value));
         memtable.insert(vec![change(1, unshared), change(2, buffer.slice(..4000))], 1);
         assert_eq!(read(&memtable, 1).map(|value| value.as_ptr()), Some(address));

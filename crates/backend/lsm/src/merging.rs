@@ -125,8 +125,9 @@ impl MergeContext {
         };
         let operation = || "merging files".to_string();
         let mut output = SstWriter::new(dir, self.file_bytes, &plan.split_keys);
-        let (mut pacer, mut last_key, mut bytes_since_check) =
-            (JobPacer::new(JobKind::Merge, self.throttle.clone()), UserKey::default(), 0);
+        let mut pacer = JobPacer::new(JobKind::Merge, self.throttle.clone());
+        let mut last_key = UserKey::default();
+        let mut bytes_since_check = 0;
         let inputs = plan.inputs.iter().map(|input| input.iter().flat_map(scan_file));
         for record in Merger::new(inputs.collect()) {
             if self.stop.is_stopped() {

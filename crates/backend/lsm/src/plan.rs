@@ -75,7 +75,8 @@ pub(crate) fn choose_merge<F: FileSummary>(
             });
         }
     }
-    let (tables, input_bytes_max) = (runs_by_table(runs), INPUT_FILES_PER_RUN * file_bytes);
+    let tables = runs_by_table(runs);
+    let input_bytes_max = INPUT_FILES_PER_RUN * file_bytes;
     let table_with_most_runs = tables.iter().max_by_key(|table| table.len())?;
     if table_with_most_runs.len() > RUNS_MAX {
         let plans = candidate_merges(table_with_most_runs, input_bytes_max)
@@ -209,7 +210,8 @@ fn max_by_score<T>(plans: impl Iterator<Item = T>, score: impl Fn(&T) -> f64) ->
 /// Estimates how many bytes a merge of these inputs into run 0 would free. Assumes that each record
 /// overwrites one average-sized value in a lower run, as long as any are left.
 fn garbage_bytes<F: FileSummary>(inputs: &[&[F]]) -> f64 {
-    let (mut garbage, mut newer_records) = (0.0, 0);
+    let mut garbage = 0.0;
+    let mut newer_records = 0;
     for FileStats { bytes, records, tombstones } in
         inputs.iter().rev().map(|input| FileStats::total(input))
     {
@@ -242,13 +244,14 @@ fn candidate_merges<'a, F: FileSummary>(
 /// the top run.
 fn overlapped_files<F: FileSummary>(runs: &[&[F]], file_index: usize) -> Vec<Range<usize>> {
     let file = &runs[runs.len() - 1][file_index];
-    let (mut first, mut last) = (file.first_key(), file.last_key());
+    let mut first = file.first_key();
+    let mut last = file.last_key();
     let mut ranges = vec![0..0; runs.len()];
     for (run, range) in runs.iter().zip(&mut ranges).rev() {
         // The range is never empty, because each file overlaps one in the run directly below.
         *range = overlapping(run, first, last);
-        (first, last) =
-            (first.min(run[range.start].first_key()), last.max(run[range.end - 1].last_key()));
+        first = first.min(run[range.start].first_key());
+        last = last.max(run[range.end - 1].last_key());
     }
     ranges
 }
@@ -263,7 +266,8 @@ fn expand_inputs<'a, F: FileSummary>(
 ) -> Vec<&'a [F]> {
     // The nearest keys on either side that belong to lower files outside the merge. An added file
     // must lie between them.
-    let (mut left, mut right): (Option<&[u8]>, Option<&[u8]>) = (None, None);
+    let mut left: Option<&[u8]> = None;
+    let mut right: Option<&[u8]> = None;
     let mut inputs = Vec::new();
     for (run, &Range { mut start, mut end }) in runs.iter().zip(ranges) {
         let mut bytes = FileStats::total(&run[start..end]).bytes;

@@ -46,7 +46,8 @@ impl RedoFile {
         flush_id: u64,
         first_versions: &[RecordRef<'_>],
     ) -> Result<Self, Fault> {
-        let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
+        let temp_path = tree_dir.join(TEMP_NAME);
+        let path = tree_dir.join(FILE_NAME);
         let to_fault = |error| fault::io("creating", &path, &error);
         let file = recreate(&temp_path).map_err(to_fault)?;
         let redo_file =
@@ -75,7 +76,9 @@ pub(crate) fn read(tree_dir: &Path, flush_id: u64) -> Result<Vec<KeyWrite>, Faul
     let path = tree_dir.join(FILE_NAME);
     let bytes =
         default_if_missing(fs::read(&path)).map_err(|error| home::Fault::reading(&path, &error))?;
-    let (mut bytes, mut seed, mut changes) = (Bytes::from(bytes), flush_id, Vec::new());
+    let mut bytes = Bytes::from(bytes);
+    let mut seed = flush_id;
+    let mut changes = Vec::new();
     while let Some(record) = next_record(&mut bytes, &mut seed) {
         changes
             .extend(decode(record).ok_or_else(|| fault::corrupt(&path, "a record is malformed"))?);
@@ -104,7 +107,8 @@ pub(crate) fn ensure_exists(tree_dir: &Path) -> Result<(), Fault> {
 /// Empties a redo file that a flush has made obsolete, so that deleted values do not stay on disk.
 /// Other hard links to the file keep their content.
 pub(crate) fn discard(tree_dir: &Path) -> Result<(), Fault> {
-    let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
+    let temp_path = tree_dir.join(TEMP_NAME);
+    let path = tree_dir.join(FILE_NAME);
     let to_fault = |error| fault::io("emptying", &path, &error);
     if default_if_missing(fs::metadata(&path).map(|file| file.len())).map_err(to_fault)? > 0 {
         // A full disk may not even have space for an empty file, so fall back to deleting it.
@@ -146,7 +150,8 @@ pub(crate) fn encode(versions: &[RecordRef<'_>], seed: &mut u64) -> Vec<u8> {
 /// Consumes one record and returns its payload, or `None` if it is truncated or has a wrong
 /// checksum.
 pub(crate) fn next_record(bytes: &mut Bytes, seed: &mut u64) -> Option<Bytes> {
-    let (length, checksum) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u64_le().ok()?);
+    let length = bytes.try_get_u32_le().ok()?;
+    let checksum = bytes.try_get_u64_le().ok()?;
     let record = take_bytes(bytes, length)?;
     *seed = xxh3_64_with_seed(&record, *seed);
     (*seed == checksum).then_some(record)

@@ -203,7 +203,8 @@ impl<'a> MergedScan<'a> {
     fn select_current(&mut self) {
         let direction = self.bounds.direction;
         self.cursors.retain(|cursor| cursor.position(direction).is_some());
-        (self.current, self.runner_up) = (0, None);
+        self.current = 0;
+        self.runner_up = None;
         for index in 1..self.cursors.len() {
             if self.precedes(index, self.current) {
                 self.runner_up = Some(self.current);

@@ -71,7 +71,8 @@ impl FileScrub {
 }
 
 fn read_chunk(path: &Path, offset: u64) -> io::Result<Vec<u8>> {
-    let (mut file, mut chunk) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
+    let mut chunk = Vec::new();
     file.seek(SeekFrom::Start(offset))?;
     file.take(STEP_BYTES).read_to_end(&mut chunk)?;
     Ok(chunk)

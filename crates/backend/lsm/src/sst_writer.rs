@@ -67,7 +67,8 @@ struct PartialFile {
 
 impl<'a> SstWriter<'a> {
     pub(crate) fn new(dir: &'a Arc<TreeDir>, file_bytes: u64, split_keys: &'a [&'a [u8]]) -> Self {
-        let (sample, finished_files) = (Vec::new(), Vec::new());
+        let sample = Vec::new();
+        let finished_files = Vec::new();
         Self {
             dir,
             file_bytes,
@@ -89,7 +90,8 @@ impl<'a> SstWriter<'a> {
         let passed_split_keys =
             self.split_keys.iter().take_while(|split_key| **split_key <= key).count();
         if passed_split_keys > 0 || key[0] != self.table {
-            (self.split_keys, self.table) = (&self.split_keys[passed_split_keys..], key[0]);
+            self.split_keys = &self.split_keys[passed_split_keys..];
+            self.table = key[0];
             self.finish_file()?;
         }
         self.unchecked_bytes += key.len() + record.value.len();
@@ -204,7 +206,9 @@ fn partition_bytes(sample: &[InternalValue]) -> u32 {
 /// Compresses the sample's values block by block, to find out whether compression pays off. Keys
 /// are left out, because blocks already prefix-compress them.
 fn choose_compression(sample: &[InternalValue]) -> CompressionType {
-    let (mut block, mut bytes, mut saved_bytes) = (Vec::new(), 0, 0);
+    let mut block = Vec::new();
+    let mut bytes = 0;
+    let mut saved_bytes = 0;
     let mut block_start = 0;
     for record in sample {
         block.extend_from_slice(&record.value);

@@ -129,8 +129,8 @@ impl LsmTree {
         merge_context: MergeContext,
     ) -> Self {
         let highest_seqno = runs.iter().flatten().map(|file| file.get_highest_seqno()).max();
-        let (next_seqno, active) =
-            (highest_seqno.unwrap_or(BULK_LOAD_SEQNO) + 1, Arc::new(Memtable::new()));
+        let next_seqno = highest_seqno.unwrap_or(BULK_LOAD_SEQNO) + 1;
+        let active = Arc::new(Memtable::new());
         let state = TreeState::new(vec![active.clone()], runs, next_seqno, dir.clone());
         Self {
             next_seqno: AtomicU64::new(next_seqno),
@@ -192,7 +192,8 @@ impl LsmTree {
     /// the caller must flush instead.
     pub(crate) fn append_to_redo(&self) -> Result<bool, Fault> {
         let mut redo = self.redo_file.lock();
-        let (flush_id, state) = (self.manifest.lock().flush_id, self.state());
+        let flush_id = self.manifest.lock().flush_id;
+        let state = self.state();
         let (Some(flush_id), [memtable]) = (flush_id, &state.memtables[..]) else {
             return Ok(false);
         };

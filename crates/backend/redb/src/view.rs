@@ -54,7 +54,8 @@ impl View for RedbView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (snapshot, mut remaining) = (self.snapshot()?, KEY_LAYOUT.within(table, bounds));
+        let snapshot = self.snapshot()?;
+        let mut remaining = KEY_LAYOUT.within(table, bounds);
         while let Some(key_range) = remaining.take() {
             let range = snapshot.range(key_range.range());
             let mut range = range.map_err(|error| self.to_fault(&error))?;

@@ -169,8 +169,8 @@ impl home::ContentStore for RocksdbContentStore {
         // Ignore errors here. The next read or write reports them.
         let property =
             |name| self.database.property_int_value(name).ok().flatten().unwrap_or_default();
-        let (disk_bytes, memtable_bytes) =
-            (self.dir.disk_bytes(), property(CUR_SIZE_ALL_MEM_TABLES));
+        let disk_bytes = self.dir.disk_bytes();
+        let memtable_bytes = property(CUR_SIZE_ALL_MEM_TABLES);
         Stats {
             disk_bytes,
             // The current SST files, plus the unflushed data.
@@ -200,9 +200,11 @@ impl RocksdbContentStore {
         records: &mut dyn Records,
     ) -> Result<(), backend::Fault> {
         let to_fault = |error| fault("writing", &self.db_path, &error);
-        let (file_bytes, options) = (options.memtable_bytes as u64, options.rocksdb_options());
+        let file_bytes = options.memtable_bytes as u64;
+        let options = options.rocksdb_options();
         let mut records = BatchCounter::RECORD_KEYS.ascending(records);
-        let (mut record, mut paths) = (records.next()?, Vec::new());
+        let mut record = records.next()?;
+        let mut paths = Vec::new();
         while record.is_some() {
             let path = self.dir.path().join(format!("filling-{}.sst", paths.len()));
             let mut file = SstFileWriter::create(&options);

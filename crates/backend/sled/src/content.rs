@@ -203,7 +203,8 @@ fn bulk_load(
         dir.check_free_space(HEADROOM_BYTES + WRITE_AMPLIFICATION * bytes as u64)?;
         database.apply(writes)
     };
-    let (mut writes, mut bytes) = (Changes::new(), 0);
+    let mut writes = Changes::new();
+    let mut bytes = 0;
     let mut records = BatchCounter::RECORD_KEYS.ascending(records);
     while let Some((key, value)) = records.next()? {
         bytes += key.len() + value.len();

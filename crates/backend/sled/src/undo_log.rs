@@ -71,7 +71,8 @@ impl UndoLog {
             self.has_views(),
             "an old value must be saved only while a view is open, or it would never be removed"
         );
-        let (batch_number, key) = (self.last_batch + 1, IVec::from(key));
+        let batch_number = self.last_batch + 1;
+        let key = IVec::from(key);
         self.bytes += key.len() + old_value.as_ref().map_or(0, |value| value.len());
         let old_values = self.old_values.entry(key.clone()).or_default();
         assert!(
@@ -184,7 +185,8 @@ mod tests {
     #[test]
     fn values_that_no_view_sees_are_removed() {
         let mut undo_log = UndoLog::new(0);
-        let (first, same_batch) = (undo_log.open_view(), undo_log.open_view());
+        let first = undo_log.open_view();
+        let same_batch = undo_log.open_view();
         change(&mut undo_log, "a", None);
         let second = undo_log.open_view();
         change(&mut undo_log, "a", value("1"));

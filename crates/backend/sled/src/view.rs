@@ -72,8 +72,10 @@ impl SledView {
                 Direction::Ascending => (Box::new(tree), Box::new(old_values)),
                 Direction::Descending => (Box::new(tree.rev()), Box::new(old_values.rev())),
             };
-            let (mut tree, mut old_values) = (tree.peekable(), old_values.peekable());
-            let (mut records, mut bytes) = (VecDeque::new(), 0);
+            let mut tree = tree.peekable();
+            let mut old_values = old_values.peekable();
+            let mut records = VecDeque::new();
+            let mut bytes = 0;
             while records.len() < records_max && bytes < CHUNK_BYTES {
                 // `Less` takes the next item from the tree, which also surfaces a read error.
                 // `Greater` takes it from the undo log, and `Equal` from both.
@@ -112,7 +114,8 @@ impl Drop for SledView {
 
 impl View for SledView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let (key, undo_log) = (BatchCounter::RECORD_KEYS.target(table, key), self.store.undo_log());
+        let key = BatchCounter::RECORD_KEYS.target(table, key);
+        let undo_log = self.store.undo_log();
         let value = match undo_log.value_for_view(&key, self.batch_number) {
             Some(old_value) => old_value.clone(),
             None => self.guarded_read(|| self.store.database().tree().get(&key))?,
@@ -128,12 +131,13 @@ impl View for SledView {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (mut remaining, mut records_max) =
-            (BatchCounter::RECORD_KEYS.within(table, bounds), FIRST_CHUNK_RECORDS);
+        let mut remaining = BatchCounter::RECORD_KEYS.within(table, bounds);
+        let mut records_max = FIRST_CHUNK_RECORDS;
         while let Some(key_range) = remaining.take() {
             let ScanChunk { mut records, remaining: next_range } =
                 self.read_chunk(key_range, direction, records_max)?;
-            (remaining, records_max) = (next_range, CHUNK_RECORDS_MAX.min(2 * records_max));
+            remaining = next_range;
+            records_max = CHUNK_RECORDS_MAX.min(2 * records_max);
             while let Some((key, value)) = records.pop_front() {
                 let key = &key[BatchCounter::RECORD_KEYS.prefix_bytes()..];
                 let step = match projection {

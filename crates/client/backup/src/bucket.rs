@@ -105,7 +105,8 @@ impl Bucket {
     /// variables, or from a cloud IAM role.
     pub(crate) async fn list(&self, name_prefix: &str) -> Result<Vec<ListedObject>, Error> {
         (self.client.authenticate)().await.map_err(|error| {
-            let (url, hint) = (self.describe(""), self.client.credential_hint);
+            let url = self.describe("");
+            let hint = self.client.credential_hint;
             Error::new(format!(
                 "{url} needs {hint}, or a role; found none ({})",
                 error_message(&error)
@@ -115,7 +116,8 @@ impl Bucket {
         // Filter on the server, because `object_store` rejects a whole page if an unrelated object
         // in it has an unusual name.
         let list_prefix = format!("{}{name_prefix}", prefix.as_deref().unwrap_or(""));
-        let (mut listed, mut page_token) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut page_token = None;
         for _ in 0..LIST_PAGES_MAX {
             let delimiter = Some("/".into());
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };

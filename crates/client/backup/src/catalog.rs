@@ -171,7 +171,8 @@ impl<'a> Catalog<'a> {
     /// Returns whether all files that are needed to restore `last` exist, and have the expected
     /// total size.
     pub(crate) async fn is_complete(&self, last: &Manifest) -> Result<bool, Error> {
-        let (mut min_bytes, mut max_bytes) = (0_u64, 0_u64);
+        let mut min_bytes = 0_u64;
+        let mut max_bytes = 0_u64;
         for number in last.chain.first..=last.number {
             let is_empty = self.sizes.get(&manifest_name(number)) == Some(&0);
             if !self.numbers.contains(&number) || self.data_files(number).is_empty() || is_empty {

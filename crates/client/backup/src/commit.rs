@@ -89,7 +89,8 @@ async fn acquire_number<'a>(
     store: &'a BackupStore,
     backup: &Manifest,
 ) -> Result<Catalog<'a>, Error> {
-    let (own_claim, location) = (claim_name(backup), store.describe(""));
+    let own_claim = claim_name(backup);
+    let location = store.describe("");
     if let Some(bucket) = store.bucket() {
         bucket.create(&own_claim, bytes::Bytes::new()).await?;
     }

@@ -142,7 +142,8 @@ pub(crate) fn revision_key(revision: i64, sub: i64) -> Vec<u8> {
 /// Returns the length of a file, and the digest stored at its end, in hex.
 pub(crate) fn length_and_stored_digest(path: &Path) -> Result<(u64, String), Error> {
     let read = |file: File| {
-        let (length, mut stored) = (file.metadata()?.len(), [0; digest::BYTES]);
+        let length = file.metadata()?.len();
+        let mut stored = [0; digest::BYTES];
         file.read_exact_at(&mut stored, length.saturating_sub(digest::BYTES as u64))?;
         Ok((length, base16ct::lower::encode_string(&stored)))
     };
@@ -171,7 +172,8 @@ pub(crate) async fn has_digest(path: &Path, expected: &str) -> Result<bool, Erro
 /// Returns the SHA-256 of the first `length` bytes of a file.
 async fn sha256_of_prefix(path: &Path, length: u64) -> io::Result<[u8; digest::BYTES]> {
     let mut file = File::open(path)?.take(length);
-    let (mut hasher, mut buffer) = (Hasher::new(), vec![0; BUFFER_BYTES]);
+    let mut hasher = Hasher::new();
+    let mut buffer = vec![0; BUFFER_BYTES];
     while let read @ 1.. = file.read(&mut buffer)? {
         hasher.update(&buffer[..read]);
         consume_budget().await;
@@ -188,7 +190,8 @@ pub(crate) mod samples {
     use super::*;
 
     fn put(key: &'static str, create_rev: i64, mod_rev: i64, version: i64) -> KeyValue {
-        let (create_revision, mod_revision) = (create_rev, mod_rev);
+        let create_revision = create_rev;
+        let mod_revision = mod_rev;
         KeyValue { key: key.into(), create_revision, mod_revision, version, ..KeyValue::default() }
     }
 

@@ -171,7 +171,8 @@ impl SourceMember {
             let request = || self.hash(0, HashInput::Cached);
             hash = ask_member(self.provenance.member, request, |it| it.header).await?;
         }
-        let (revision, time) = (hash.hash_revision, Timestamp::now());
+        let revision = hash.hash_revision;
+        let time = Timestamp::now();
         let leases = self.leases().await?;
         let mut output = BoltOutput::new(file)?;
         output.start_bucket(KEY_BUCKET)?;
@@ -216,7 +217,8 @@ impl SourceMember {
             return Ok(Err(MissingChanges::Stalled));
         };
         let mut fragments = fragments?;
-        let (mut revision, mut sub_revision) = (after_revision, 0);
+        let mut revision = after_revision;
+        let mut sub_revision = 0;
         let mut last_record = KeyValue::default();
         loop {
             let Ok(response) = timeout(WATCH_IDLE_TIMEOUT, fragments.next()).await else {
@@ -231,7 +233,10 @@ impl SourceMember {
                 match record.mod_revision - revision {
                     0 => sub_revision += 1,
                     _ if revision == last_revision => return Ok(Ok(last_record)),
-                    1 => (revision, sub_revision) = (record.mod_revision, 0),
+                    1 => {
+                        revision = record.mod_revision;
+                        sub_revision = 0;
+                    }
                     _ => return Ok(Err(MissingChanges::Compacted)),
                 }
                 let mut key = revision_key(revision, sub_revision);

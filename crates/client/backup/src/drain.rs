@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn a_file_is_read_intact_and_freed_where_the_file_system_allows_it() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
-        let (path, content) = (directory.path().join("draft"), vec![7; (8 << 20) + 5]);
+        let path = directory.path().join("draft");
+        let content = vec![7; (8 << 20) + 5];
         fs::write(&path, &content)?;
         let mut copy = Vec::new();
         io::copy(&mut DrainingReader::open(&path)?, &mut copy)?;

@@ -126,8 +126,8 @@ impl StoreOverview {
     }
 
     pub(crate) async fn read(catalog: &Catalog<'_>) -> Result<Self, Error> {
-        let (mut tips, mut read_error) =
-            (Vec::from_iter(catalog.last_intact_before(u64::MAX).await?), None);
+        let mut tips = Vec::from_iter(catalog.last_intact_before(u64::MAX).await?);
+        let mut read_error = None;
         for hold in catalog.holds.iter().rev().take(HOLDS_MAX) {
             if tips.last().is_some_and(|later| later.number >= *hold) {
                 match catalog.last_intact_before(*hold).await {

@@ -106,7 +106,8 @@ impl PendingFile {
         })?;
         // Check that `path` still refers to the opened file. The previous lock holder may have
         // renamed it between the `open` and the `try_lock` above.
-        let (opened, at_path) = (file.metadata()?, fs::symlink_metadata(path)?);
+        let opened = file.metadata()?;
+        let at_path = fs::symlink_metadata(path)?;
         if (opened.dev(), opened.ino()) != (at_path.dev(), at_path.ino()) {
             return Err(busy());
         }

@@ -84,7 +84,8 @@ pub async fn prune(store: &BackupStore, retention: RetentionPolicy) -> Result<Pr
 /// Returns the readable backups that are older than `period`, and that no hold protects. Pruning
 /// deletes them once the later chains cover the whole period.
 pub async fn older_than(store: &BackupStore, period: Duration) -> Result<Vec<Manifest>, Error> {
-    let (catalog, now) = (Catalog::read(store).await?, Timestamp::now());
+    let catalog = Catalog::read(store).await?;
+    let now = Timestamp::now();
     let numbers = catalog.numbers.range(catalog.holds.last().copied().unwrap_or_default()..);
     let manifests: Vec<Result<Manifest, Error>> =
         catalog.manifests(numbers.copied()).collect().await;
@@ -108,9 +109,12 @@ async fn retained_range(
     catalog: &Catalog<'_>,
     retention: RetentionPolicy,
 ) -> Result<Option<(u64, u64)>, Error> {
-    let (mut before_number, mut complete_chains, mut newest, mut retained_from) =
-        (u64::MAX, 0, 0, None);
-    let (now, last_hold) = (Timestamp::now(), catalog.holds.last().copied().unwrap_or_default());
+    let mut before_number = u64::MAX;
+    let mut complete_chains = 0;
+    let mut newest = 0;
+    let mut retained_from = None;
+    let now = Timestamp::now();
+    let last_hold = catalog.holds.last().copied().unwrap_or_default();
     // Visit the chains from newest to oldest.
     while (retained_from.is_none() || before_number > last_hold)
         && let Some(last) = catalog.last_intact_before(before_number).await?
@@ -126,7 +130,8 @@ async fn retained_range(
         if retained_from.is_some() || !catalog.is_complete(&last).await? {
             continue;
         }
-        (complete_chains, newest) = (complete_chains + 1, newest.max(last.number));
+        complete_chains += 1;
+        newest = newest.max(last.number);
         let age = ChainAge {
             wall: now.duration_since(last.chain.began).try_into().unwrap_or_default(),
             monotonic: retention.clock.map(|now| now.since_chain_of(last.clock())),

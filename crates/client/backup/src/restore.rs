@@ -134,7 +134,8 @@ pub(crate) async fn merge_chain(
     buckets.extend(always.map(Bytes::from_static));
 
     let mut output = BoltOutput::new(file)?;
-    let (mut copier, mut unknown_leases) = (KeyHistoryCopier::default(), 0);
+    let mut copier = KeyHistoryCopier::default();
+    let mut unknown_leases = 0;
     for bucket in buckets {
         output.start_bucket(&bucket)?;
         // `replacement` is a record to add or overwrite while the bucket is copied.
@@ -343,7 +344,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_lease_that_the_cluster_lacked_is_not_recreated() {
-        let (absent, live, revoked) = (7, 8, 9);
+        let absent = 7;
+        let live = 8;
+        let revoked = 9;
         let records = [
             leased_put("orphan", 2, absent),
             leased_put("living", 3, live),
@@ -353,10 +356,8 @@ mod tests {
         let snapshot = database(&records, &[live]).await;
         for (revision, expected) in [(5, vec![live]), (4, vec![live, revoked])] {
             let file = PendingFile::temporary().expect("the temporary file is created");
-            let (mut output, mut copier) = (
-                BoltOutput::new(&file).expect("the output is initialized"),
-                KeyHistoryCopier::default(),
-            );
+            let mut output = BoltOutput::new(&file).expect("the output is initialized");
+            let mut copier = KeyHistoryCopier::default();
             output.start_bucket(KEY_BUCKET).expect("the write succeeds");
             copier
                 .copy_snapshot(&snapshot, &mut output, revision)

@@ -116,7 +116,8 @@ pub async fn save(
 ) -> Result<SaveOutcome, Error> {
     // `staged` is the temporary file that is committed to the store. If there is a `draft`, the
     // data is written to that file first, and `finish_data` moves it to `staged`.
-    let (staged, draft) = (store.create_staging_file()?, store.create_draft()?);
+    let staged = store.create_staging_file()?;
+    let draft = store.create_draft()?;
     let stale_files_error = store.remove_abandoned(&staged).await.err();
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
@@ -295,8 +296,8 @@ impl BackupPlanner<'_> {
     /// Builds the error for a refused backup. A copy of the cluster, or one that has lost its data,
     /// must not displace the good backups.
     async fn refusal_error(&self, attempt: BackupAttempt, cause: BackupRefusal) -> Error {
-        let (stored_cluster_id, current_cluster_id) =
-            (self.previous.cluster_id(), &self.source.state.cluster_id);
+        let stored_cluster_id = self.previous.cluster_id();
+        let current_cluster_id = &self.source.state.cluster_id;
         let refusal = Error::refusal(format!(
             "{} has backups of cluster {stored_cluster_id:?}, and the data of cluster \
              {current_cluster_id:?} at the \
@@ -398,7 +399,8 @@ async fn renumber(
         || !newest.provenance().agrees_with(&source.current_ledger().await?)
     {
         let number = catalog.next_number() + if should_skip_ahead { NUMBERS_SKIPPED } else { 0 };
-        (backup.number, backup.chain.first) = (number, number);
+        backup.number = number;
+        backup.chain.first = number;
         backup.file = new_data_name(number, backup.kind);
         // A restore by time needs the backups in chronological order.
         backup.time = backup.time.max(newest.time);
@@ -438,8 +440,8 @@ async fn finish_data(
             ""
         })?;
         let recipients = store.recipients.encoded_keys.clone();
-        (backup.sample, backup.encryption) =
-            (None, Some(EncryptionInfo { recipients, authorities: encrypted_cas }));
+        backup.sample = None;
+        backup.encryption = Some(EncryptionInfo { recipients, authorities: encrypted_cas });
     }
     Ok(())
 }

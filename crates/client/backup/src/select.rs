@@ -188,7 +188,8 @@ impl Catalog<'_> {
         let mut backups = self.manifests(numbers.rev().copied());
         // Prefer the oldest backup that has the revision, because its users and leases are closest
         // to it.
-        let (mut found, mut later) = (None, None::<Manifest>);
+        let mut found = None;
+        let mut later = None::<Manifest>;
         while let Some(backup) = backups.try_next().await? {
             let is_other_history = later.replace(backup.clone()).is_some_and(|later| {
                 !self.is_same_history(&backup, &later)
@@ -340,7 +341,8 @@ impl Catalog<'_> {
             stream::iter(self.numbers.range(..=last_number.unwrap_or(u64::MAX)).copied())
                 .map(async |number| (number, self.manifest(number).await))
                 .buffered(CONCURRENT_READS_MAX);
-        let (mut intact, mut damaged) = (Vec::new(), Vec::new());
+        let mut intact = Vec::new();
+        let mut damaged = Vec::new();
         while let Some((number, read)) = reads.next().await {
             match read {
                 Err(ReadFailure::Damaged(error)) => damaged.push((number, error)),
@@ -463,7 +465,8 @@ impl BackupHistory<'_> {
     /// revision that both share does not count, because a force-started member may have been
     /// lagging.
     fn has_started(&self, earlier: &Manifest, time: Timestamp) -> bool {
-        let (timeline, earlier_timeline) = (self.first().timeline(), earlier.timeline());
+        let timeline = self.first().timeline();
+        let earlier_timeline = earlier.timeline();
         let last_shared_revision =
             timeline.fork_point(earlier_timeline).unwrap_or(0).min(earlier.revision);
         self.first().time <= time
@@ -555,8 +558,8 @@ fn merged_time_map<'a>(history: impl IntoIterator<Item = &'a Manifest>) -> Resul
 fn candidates_error<'a>(reason: &str, candidates: impl Iterator<Item = &'a Manifest>) -> Error {
     let lines = candidates.take(CANDIDATES_MAX).map(|backup| {
         let Manifest { number, time, oldest_revision, revision, .. } = backup;
-        let (revisions, writer) =
-            (format!("{oldest_revision} to {revision}"), backup.describe_writer());
+        let revisions = format!("{oldest_revision} to {revision}");
+        let writer = backup.describe_writer();
         format!("\n  backup {number}: {time:.3}, revisions {revisions}, from {writer}")
     });
     Error::new(format!(

@@ -117,7 +117,8 @@ impl SourceMember {
         let (metadata, ledger) = fetch_backup_metadata(&client, request).await?;
         let registry_version = Some(metadata.registry_version).filter(|version| *version > 0);
         let history = Some(metadata.history.clone()).filter(|id| !id.is_empty());
-        let (cluster_id, raft_index) = (format!("{:x}", header.cluster_id), status.raft_index);
+        let cluster_id = format!("{:x}", header.cluster_id);
+        let raft_index = status.raft_index;
         let state = SourceState {
             cluster_id,
             raft_index,
@@ -180,7 +181,8 @@ impl SourceMember {
         backup: &Manifest,
         input: HashInput,
     ) -> Result<Continuity, Error> {
-        let (saved, origin) = (backup.provenance(), &backup.origin);
+        let saved = backup.provenance();
+        let origin = &backup.origin;
         let mut hashes = self.compare_hashes(backup, input).await?;
         // Hashes cover only the keys. If the ledger does not confirm the backup, other data that
         // differs may have been lost.

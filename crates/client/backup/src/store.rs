@@ -106,7 +106,8 @@ impl BackupStore {
         owner: &str,
     ) -> Result<Option<(String, String)>, Error> {
         let name = reservation_name(backup);
-        let (mut delays, mut create_error) = (RESERVE_RETRY_DELAYS.into_iter(), None);
+        let mut delays = RESERVE_RETRY_DELAYS.into_iter();
+        let mut create_error = None;
         loop {
             match (self.read(&name).await, delays.next()) {
                 (Ok(existing), _) if existing == owner.as_bytes() => return Ok(None),
@@ -224,7 +225,8 @@ impl BackupStore {
     pub(crate) async fn read(&self, name: &str) -> Result<Bytes, Error> {
         match &self.location {
             StoreLocation::Directory(path) => {
-                let (path, mut bytes) = (path.join(name), Vec::new());
+                let path = path.join(name);
+                let mut bytes = Vec::new();
                 File::open(&path)
                     .and_then(|file| file.take(MANIFEST_BYTES_MAX as u64).read_to_end(&mut bytes))
                     .map_err(Error::file("read", &path))?;
@@ -280,8 +282,8 @@ impl BackupStore {
     pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
         // Detect a wrong private key before the download.
         self.decrypt_cas(backup)?;
-        let ((path, _copy), name) =
-            (self.fetch_verified(backup).await?, self.describe(&backup.file));
+        let (path, _copy) = self.fetch_verified(backup).await?;
+        let name = self.describe(&backup.file);
         if backup.encryption.is_none() {
             return BoltInput::open(&path, name);
         }

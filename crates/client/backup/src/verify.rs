@@ -142,7 +142,8 @@ struct ChildProcess {
 
 impl ChildProcess {
     fn start(mut command: Command, work_dir: &Path) -> Result<Self, Error> {
-        let (binary, log) = (PathBuf::from(command.get_program()), work_dir.join("log"));
+        let binary = PathBuf::from(command.get_program());
+        let log = work_dir.join("log");
         let output = File::create(&log).map_err(Error::file("create", &log))?;
         // Remove the environment variables that may refer to the files or the systemd service of a
         // real member on this host.

@@ -139,7 +139,8 @@ impl Client {
         name: &str,
         password: &str,
     ) -> Result<AuthUserChangePasswordResponse, Error> {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let request = AuthUserChangePasswordRequest {
             name,
             password,

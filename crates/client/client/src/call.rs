@@ -166,15 +166,15 @@ impl Client {
     /// Runs the retry loop with the client's auth token. Also refreshes a rejected token and, if
     /// enabled, waits out the user's rate limit.
     async fn call_as_user(&self, policy: RetryPolicy, attempt: AttemptFn<'_>) -> Result<(), Error> {
-        let (mut deadline, mut token_refreshes, mut rate_limit_retries) = (self.deadline(), 0, 0);
+        let mut deadline = self.deadline();
+        let mut token_refreshes = 0;
+        let mut rate_limit_retries = 0;
         loop {
             let token = self.tokens.get(deadline).await?;
             let attempts_deadline =
                 deadline.or_else(|| Instant::now().checked_add(self.retry_period?));
-            let (caller, deadlines) = (
-                self.caller(&token),
-                CallDeadlines { attempts: attempts_deadline, response: deadline },
-            );
+            let caller = self.caller(&token);
+            let deadlines = CallDeadlines { attempts: attempts_deadline, response: deadline };
             let error = match self.pool.call(deadlines, policy, &caller, attempt).await {
                 Ok(()) => return Ok(()),
                 Err(failure) => Error::from(failure),
@@ -184,7 +184,8 @@ impl Client {
                 && is_rate_limited(&error)
             {
                 time::sleep(RATE_LIMIT_DELAY).await;
-                (deadline, rate_limit_retries) = (self.deadline(), rate_limit_retries + 1);
+                deadline = self.deadline();
+                rate_limit_retries += 1;
                 continue;
             }
             if token_refreshes == TOKEN_REFRESHES_MAX || !self.tokens.allows_retry(&error) {

@@ -122,7 +122,8 @@ impl Client {
     /// queues. The connection's certificate is not used to identify a user.
     pub fn over_connection(services: Services, connection: &Arc<Connection>) -> Self {
         let mut caller = Caller::default();
-        (caller.connection, caller.is_forwarded) = (Arc::clone(connection), true);
+        caller.connection = Arc::clone(connection);
+        caller.is_forwarded = true;
         let pool = Pool::in_process(services).with_base_caller(caller);
         Self::from_pool(Arc::new(pool), Options::new(Vec::<String>::new()))
             .expect("only credentials can be invalid, and there are none")

@@ -42,8 +42,8 @@ impl Keeper {
         requested_at: Instant,
         first_response: LeaseKeepAliveResponse,
     ) -> Self {
-        let (id, lease_deadline) =
-            (first_response.id, LeaseDeadline::new(requested_at, &first_response));
+        let id = first_response.id;
+        let lease_deadline = LeaseDeadline::new(requested_at, &first_response);
         let (sender, state) = watch::channel(Ok(first_response));
         let task = tokio::spawn(async move {
             let lost = keep_alive_loop(&client, id, lease_deadline, &sender).await;

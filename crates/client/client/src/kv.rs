@@ -126,7 +126,8 @@ pub struct Put(pub(crate) PutRequest);
 impl Put {
     /// Sets a key to a value, without a lease.
     pub fn new(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
-        let (key, value) = (key.into(), value.into());
+        let key = key.into();
+        let value = value.into();
         Self(PutRequest { key, value, ..PutRequest::default() })
     }
 
@@ -281,8 +282,9 @@ impl RangeStream {
         while let Some(chunk) = self.next().await? {
             merged.kvs.extend(chunk.kvs);
             if chunk.header.is_some() {
-                (merged.header, merged.count, merged.more) =
-                    (chunk.header, chunk.count, chunk.more);
+                merged.header = chunk.header;
+                merged.count = chunk.count;
+                merged.more = chunk.more;
             }
         }
         Ok(merged)

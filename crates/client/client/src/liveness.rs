@@ -148,7 +148,8 @@ impl LivenessProber {
     /// idle ticks before the response, or `None` if the connection failed.
     async fn probe(&self, idle_ticks_max: usize) -> Option<usize> {
         let mut check = pin!(self.health_check());
-        let (mut reads, mut idle_ticks) = (self.sockets.reads(), 0);
+        let mut reads = self.sockets.reads();
+        let mut idle_ticks = 0;
         let outcome = loop {
             if let Ok(outcome) = time::timeout(TICK, check.as_mut()).await {
                 break outcome;

@@ -28,7 +28,8 @@ impl Client {
     /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn migrate_hash(&self, member: u64, revision: i64) -> Result<HashResponse, Error> {
         let mut request = HashRequest::default();
-        (request.member_id, request.revision) = (member, revision);
+        request.member_id = member;
+        request.revision = revision;
         self.call(request, send!(migrate.migrate_hash)).await
     }
 

@@ -221,7 +221,8 @@ impl Pool {
     /// Returns the failover signal for a stream. Probing starts at the first poll, without a delay.
     /// An idle stream expects no response, so nothing else would reveal a frozen member.
     pub(crate) fn failover_signal(self: &Arc<Self>, member: &Arc<PoolMember>) -> FailoverSignal {
-        let (pool, member) = (Arc::clone(self), Arc::clone(member));
+        let pool = Arc::clone(self);
+        let member = Arc::clone(member);
         Box::pin(async move { pool.wait_for_failover(&member).await })
     }
 

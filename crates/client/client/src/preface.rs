@@ -71,7 +71,8 @@ impl Service<Uri> for PrefaceConnector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (connecting, ack_timeout) = (self.connector.call(uri), self.timeout);
+        let connecting = self.connector.call(uri);
+        let ack_timeout = self.timeout;
         let sockets = Arc::clone(&self.sockets);
         Box::pin(async move {
             let mut stream = connecting.await?.into_inner();

@@ -154,7 +154,8 @@ impl RemoteCluster {
         F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
     {
         let unread_requests = Mutex::new(Arc::new(Mutex::new(Some(requests))));
-        let (unread_requests, send) = (&unread_requests, &send);
+        let unread_requests = &unread_requests;
+        let send = &send;
         let attempt = move |member: Arc<PoolMember>, caller: Caller| {
             try_open_duplex(unread_requests, move |requests| send(member, caller, requests))
         };
@@ -176,7 +177,8 @@ impl RemoteCluster {
         A: 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
-        let (has_timeout, opened) = (caller.timeout.is_some(), ResponseSlot::new());
+        let has_timeout = caller.timeout.is_some();
+        let opened = ResponseSlot::new();
         let attempt = |member: Arc<PoolMember>, mut caller: Caller| {
             // A member applies the timeout header to the whole stream. The client's own timeout
             // limits only the opening of the stream, so send a timeout only if the caller has set
@@ -242,7 +244,8 @@ impl RemoteCluster {
         caller: &Caller,
         attempt: AttemptFn<'_>,
     ) -> Result<(), CallFailure> {
-        let (mut caller, mut refreshes) = (caller.clone(), 0);
+        let mut caller = caller.clone();
+        let mut refreshes = 0;
         loop {
             let token = tokens.get(deadlines.attempts).await.map_err(|error| {
                 let status = match error {

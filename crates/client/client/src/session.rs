@@ -154,7 +154,8 @@ impl HeldKey {
     }
 
     async fn wait_for_deletion(&self) -> Result<(), Error> {
-        let (client, Ownership { key, revision, .. }) = (self.session.client(), self.ownership());
+        let client = self.session.client();
+        let Ownership { key, revision, .. } = self.ownership();
         let response = client.get(Get::new(key.clone()).keys_only()).await?;
         if response.kvs.first().is_none_or(|record| record.create_revision != *revision) {
             return Ok(());

@@ -116,7 +116,8 @@ pub(crate) struct WatchSessions {
 
 impl WatchSessions {
     pub(crate) fn new(pool: &Arc<Pool>, tokens: &Arc<TokenCache>) -> Self {
-        let (pool, tokens) = (Arc::clone(pool), Arc::clone(tokens));
+        let pool = Arc::clone(pool);
+        let tokens = Arc::clone(tokens);
         Self { pool, tokens, commands: [OnceLock::new(), OnceLock::new()] }
     }
 

@@ -27,7 +27,8 @@ pub fn to_yaml(value: &[u8]) -> Option<String> {
     // The envelope is Kubernetes' `runtime.Unknown`.
     let [type_meta, raw, encoding, content_type] = leading_fields(value.strip_prefix(MAGIC)?)?;
     let [version, kind] = leading_fields(type_meta?.bytes()?)?;
-    let (version, kind) = (version?.text()?, kind?.text()?);
+    let version = version?.text()?;
+    let kind = kind?.text()?;
     let raw = raw.map_or(Some(&[][..]), RawProtoValue::bytes)?;
     let message_name = format!("{version}/{kind}");
     // An unknown kind is decoded with the generic `Object` schema.
@@ -228,8 +229,8 @@ fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -
 /// Decodes a timestamp with microsecond precision.
 fn decode_time(value: RawProtoValue<'_>) -> Option<Timestamp> {
     let [seconds, nanos] = leading_fields(value.bytes()?)?;
-    let (seconds, nanos) =
-        (seconds.map_or(Some(0), RawProtoValue::int)?, nanos.map_or(Some(0), RawProtoValue::int)?);
+    let seconds = seconds.map_or(Some(0), RawProtoValue::int)?;
+    let nanos = nanos.map_or(Some(0), RawProtoValue::int)?;
     Timestamp::from_microsecond(seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)?).ok()
 }
 

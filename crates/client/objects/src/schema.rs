@@ -80,7 +80,8 @@ impl FieldSchema {
             "time" => FieldType::Time,
             message => FieldType::Message(message),
         };
-        let (shows_zero, name) = (name.ends_with('!'), name.trim_end_matches('!'));
+        let shows_zero = name.ends_with('!');
+        let name = name.trim_end_matches('!');
         Some(Self { number: number.parse().ok()?, name, shows_zero, cardinality, field_type })
     }
 }

@@ -200,7 +200,8 @@ fn the_schema_defines_every_message_that_it_references() {
 
 #[test]
 fn corrupt_objects_cause_no_panic_and_no_control_characters() {
-    let (mut random, samples) = (fastrand::Rng::with_seed(1), [secret(), deployment()]);
+    let mut random = fastrand::Rng::with_seed(1);
+    let samples = [secret(), deployment()];
     let mut rendered = 0;
     for sample in samples.iter().cycle().take(5000) {
         let mut value = sample.clone();

@@ -38,7 +38,8 @@ pub(crate) async fn query_all<F: Future>(
     client_endpoints: &[String],
     query: impl Fn(String) -> Option<F>,
 ) -> Vec<(String, F::Output)> {
-    let (mut endpoints, mut requests) = (Vec::new(), Vec::new());
+    let mut endpoints = Vec::new();
+    let mut requests = Vec::new();
     for endpoint in
         list.members.iter().flat_map(|member| &member.client_urls).chain(client_endpoints)
     {

@@ -107,7 +107,8 @@ impl Mirror {
 
     /// Copies all keys at the current revision, and returns that revision.
     async fn copy_keys(&self, on_retry: &impl Fn(&str)) -> Result<i64, Error> {
-        let (mut keys, mut revision) = (Keys::prefix(self.options.prefix.clone()), 0);
+        let mut keys = Keys::prefix(self.options.prefix.clone());
+        let mut revision = 0;
         loop {
             let get = Get::new(keys).revision(revision).limit(PAGE_KEYS);
             let page = retry_until_sent(on_retry, || self.source.get(get.clone())).await?;

@@ -66,7 +66,8 @@ pub async fn v2_support(
         .iter()
         .map(|endpoint| http_client::get_with_head(endpoint, V2_PATH, tls, Duration::MAX));
     let mut responses: FuturesUnordered<_> = responses.collect();
-    let (mut support, mut deadline) = (V2Support::Unreachable, Instant::now() + timeout);
+    let mut support = V2Support::Unreachable;
+    let mut deadline = Instant::now() + timeout;
     loop {
         support = support.max(match timeout_at(deadline, responses.next()).await {
             Err(_) => return support.max(V2Support::TimedOut),

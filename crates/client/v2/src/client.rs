@@ -146,7 +146,8 @@ impl Client {
     }
 
     async fn send_with_failover(&self, request: &RawRequest) -> Result<RawResponse, Error> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let count = self.endpoints.len();
         let mut attempts = Vec::new();
         for position in (first..count).chain(0..first) {
             let endpoint = &self.endpoints[position];

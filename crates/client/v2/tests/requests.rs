@@ -86,7 +86,8 @@ async fn a_read_fails_over_after_every_kind_of_failure() {
 #[tokio::test]
 async fn a_write_that_was_sent_is_not_retried() {
     for status in [HANG_UP, 500] {
-        let (first, second) = (MockServer::new(&[(status, "")]), MockServer::new(&[(200, EVENT)]));
+        let first = MockServer::new(&[(status, "")]);
+        let second = MockServer::new(&[(200, EVENT)]);
         let client = new_client(&[&free_address(), &first.url, &second.url], long_timeouts());
         let keys = Keys::new(&client);
         let error = keys.append(b"queue", b"v", None).await.unwrap_err();
@@ -137,7 +138,8 @@ async fn bad_responses_are_errors() {
     let server = MockServer::new(&[(404, missing), (404, "404 page not found"), (200, EVENT)]);
     let mut options = long_timeouts();
     let client = new_client(&[&server.url], options.clone());
-    let (keys, delete) = (Keys::new(&client), DeleteOptions::default());
+    let keys = Keys::new(&client);
+    let delete = DeleteOptions::default();
     let error = keys.delete(b"k", &delete).await.unwrap_err();
     assert_eq!(error.to_string(), "100: Key not found (/k) [3]");
     assert_eq!(keys.delete(b"k", &delete).await, Err(Error::InvalidJson));

@@ -104,7 +104,8 @@ impl Start {
     /// Returns an error if the log and the engine are inconsistent. The member cannot start with
     /// them as they are.
     pub fn of(opened: &Opened, engine: &Marker) -> Result<Self, StartMismatch> {
-        let (head, applied) = (opened.marker.position, engine.position);
+        let head = opened.marker.position;
+        let applied = engine.position;
         if applied.index < head.index {
             return Err(StartMismatch::LogAhead);
         }

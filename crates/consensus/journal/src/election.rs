@@ -89,13 +89,15 @@ impl JournalElection {
 
     /// Records that a message from a leader has arrived.
     pub(crate) fn record_leader_message(&mut self) {
-        (self.read_at, self.down_report) = (None, None);
+        self.read_at = None;
+        self.down_report = None;
     }
 
     /// Records that the leader of `term` was reported as down. Its last message arrived at
     /// `received_at`.
     pub(crate) fn record_leader_down(&mut self, term: Term, received_at: Time) {
-        (self.observed, self.read_at) = (None, None);
+        self.observed = None;
+        self.read_at = None;
         self.down_report = Some((term, received_at + self.timing.election));
     }
 

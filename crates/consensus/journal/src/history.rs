@@ -49,7 +49,8 @@ impl KnownHistory {
 
     /// Checks that the history in `page` contains every known entry and leader.
     pub(crate) fn check(&self, page: &Page) -> Result<(), Loss> {
-        let (known, head) = (self.commit(), page.head);
+        let known = self.commit();
+        let head = page.head;
         if head.last < known {
             return Err(Loss::Tail { known, last: head.last, term: head.term });
         }

@@ -134,7 +134,8 @@ impl JournalConsensus {
     /// Panics if `start` or `config` is inconsistent.
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start, cluster: ClusterId) -> Self {
-        let (id, timing) = (config.id, JournalTiming::new(&config));
+        let id = config.id;
+        let timing = JournalTiming::new(&config);
         let conf = start.marker.conf_state.clone();
         let mut machine = Self {
             id,
@@ -242,7 +243,8 @@ impl JournalConsensus {
             self.step_down();
             self.feed = Some(LeaderFeed::new(claim));
             // A new leader shows that the journal works, so reset the backoff.
-            (self.paused_until, self.backoff) = (self.now, Duration::ZERO);
+            self.paused_until = self.now;
+            self.backoff = Duration::ZERO;
         }
         let is_sender =
             |feed: &&mut LeaderFeed| (feed.claim.term, feed.claim.leader) == (term, leader);

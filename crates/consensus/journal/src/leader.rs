@@ -128,7 +128,8 @@ impl JournalLeader {
         if self.transfer.is_some() {
             return Err(Refused::Transferring);
         }
-        let (count, bytes) = (self.pending.len(), self.pending_bytes);
+        let count = self.pending.len();
+        let bytes = self.pending_bytes;
         for (kind, data) in proposals {
             self.push(kind, data);
         }
@@ -221,9 +222,11 @@ impl JournalLeader {
         assert!(last >= self.commit, "the commit index went from {} back to {last}", self.commit);
         let entries: Vec<_> = self.pending.drain(..(last.0 - self.commit.0) as usize).collect();
         self.pending_bytes -= entries.iter().map(weight).sum::<usize>();
-        (self.commit, self.written) = (last, last);
-        (self.required_call, self.failures, self.write_succeeded_at) =
-            (RequiredCall::Nothing, 0, now);
+        self.commit = last;
+        self.written = last;
+        self.required_call = RequiredCall::Nothing;
+        self.failures = 0;
+        self.write_succeeded_at = now;
         entries
     }
 
@@ -261,7 +264,8 @@ impl JournalLeader {
         if head.last == self.written {
             self.handle_call_failure(now);
         }
-        (self.written, self.required_call) = (head.last, RequiredCall::Write);
+        self.written = head.last;
+        self.required_call = RequiredCall::Write;
         true
     }
 

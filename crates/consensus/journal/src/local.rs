@@ -111,7 +111,8 @@ impl LocalReplica {
         if self.is_installing || !self.is_leader_record_durable() {
             return;
         }
-        let (last, bytes_max) = (self.last().index, self.limits.apply_bytes_max);
+        let last = self.last().index;
+        let bytes_max = self.limits.apply_bytes_max;
         while let Some(effect) = self.apply_progress.next(last, &self.log, bytes_max) {
             outbox.push(effect);
         }

@@ -76,7 +76,8 @@ impl FollowerTracker {
             return false;
         }
         let peer = self.peers.entry(from).or_insert_with(|| FollowerProgress::new(now));
-        (peer.contact_at, peer.has_made_contact) = (now, true);
+        peer.contact_at = now;
+        peer.has_made_contact = true;
         true
     }
 
@@ -84,7 +85,8 @@ impl FollowerTracker {
     pub(crate) fn record_ack(&mut self, now: Time, from: NodeId, matched: Index) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.matched = peer.matched.max(matched);
-            (peer.acked_at, peer.ack_state) = (now, HeartbeatAckState::Acked);
+            peer.acked_at = now;
+            peer.ack_state = HeartbeatAckState::Acked;
         }
     }
 

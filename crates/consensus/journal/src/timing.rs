@@ -54,7 +54,8 @@ impl JournalTiming {
     }
 
     pub(crate) fn new(config: &Config) -> Self {
-        let (heartbeat, election) = (config.heartbeat, config.election_timeout);
+        let heartbeat = config.heartbeat;
+        let election = config.election_timeout;
         assert!(
             Duration::ZERO < heartbeat && heartbeat < election,
             "the heartbeat interval must be positive and shorter than the election timeout"

@@ -92,7 +92,8 @@ impl Raft {
             votes: BTreeMap::from([(me, true)]),
             own_vote_write: None,
         });
-        let (term, last) = (self.state.term.next(), self.log.last());
+        let term = self.state.term.next();
+        let last = self.log.last();
         let committed = self.committed_position();
         for voter in quorum::voters(&self.conf).filter(|voter| *voter != me) {
             let body = Body::PreVote { last, transfer: false, committed };
@@ -115,7 +116,9 @@ impl Raft {
         let own_vote_write = self.pending_write();
         assert!(own_vote_write.is_some(), "a new term always needs a log write");
         self.role = RoleState::Candidate(VoteTally { votes: BTreeMap::new(), own_vote_write });
-        let (term, last, committed) = (self.state.term, self.log.last(), self.committed_position());
+        let term = self.state.term;
+        let last = self.log.last();
+        let committed = self.committed_position();
         self.outbox.drop_vote_requests();
         for voter in quorum::voters(&self.conf).filter(|voter| *voter != me) {
             let body = Body::Vote { last, transfer: is_transfer, committed };

@@ -75,7 +75,8 @@ impl Raft {
         if !self.accept_leader(from) {
             return;
         }
-        let (term, last) = (self.state.term, self.log.last());
+        let term = self.state.term;
+        let last = self.log.last();
         // The logs match if this one ends in the leader's term, or if this member has acknowledged
         // `commit` to this leader since it started.
         let is_known_to_match =

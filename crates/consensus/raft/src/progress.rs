@@ -226,7 +226,8 @@ impl PeerProgress {
         let last = Index(self.next.0 + entry_count as u64 - 1);
         match &mut self.state {
             ReplicationState::Probe { waiting } | ReplicationState::Installing { waiting, .. } => {
-                (*waiting, self.probe_delay_heartbeats) = (true, bytes / PROBE_BYTES_PER_HEARTBEAT);
+                *waiting = true;
+                self.probe_delay_heartbeats = bytes / PROBE_BYTES_PER_HEARTBEAT;
             }
             ReplicationState::Replicate if entry_count > 0 => {
                 self.next = last.next();

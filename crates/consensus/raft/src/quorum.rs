@@ -58,7 +58,8 @@ fn majority_value(voters: &[NodeId], value_of: impl Fn(NodeId) -> u64) -> u64 {
         [only] => value_of(*only),
         // Three voters are the common case, and their median needs no allocation.
         &[first, second, third] => {
-            let (first, second) = (value_of(first), value_of(second));
+            let first = value_of(first);
+            let second = value_of(second);
             value_of(third).clamp(first.min(second), first.max(second))
         }
         _ => {

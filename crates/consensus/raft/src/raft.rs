@@ -86,7 +86,8 @@ impl Raft {
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start) -> Self {
         let state = first_state(&config, &start);
-        let (head, last) = (start.marker.position, start.last);
+        let head = start.marker.position;
+        let last = start.last;
         let uses_lease_reads = config.reads == ReadPolicy::Lease;
         // Mix in the ID, so that members with the same seed still choose different timeouts.
         let random = Random::new(config.seed ^ config.id.0);

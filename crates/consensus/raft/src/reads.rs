@@ -187,7 +187,8 @@ impl Raft {
             "a read may wait at most for the round after {}",
             reads.round
         );
-        let (me, commit) = (self.config.id, self.state.commit);
+        let me = self.config.id;
+        let commit = self.state.commit;
         if commit < leading.term_start && !injected_bug!(ReadBeforeOpened) {
             reads.awaiting_commit.push(request);
         } else if injected_bug!(StaleRead)

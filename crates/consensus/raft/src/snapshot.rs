@@ -53,7 +53,8 @@ impl Raft {
             return;
         }
         let index = marker.position.index;
-        let (me, commit) = (self.config.id, self.state.commit);
+        let me = self.config.id;
+        let commit = self.state.commit;
         assert!(index > commit, "the snapshot at {index} must be newer than commit index {commit}");
         self.state.commit = index;
         self.log.reset(marker.position);

@@ -58,7 +58,8 @@ impl Raftrs {
         if self.raw.raft.lead_transferee.is_some() {
             return Err(Refused::Transferring);
         }
-        let (term, commit) = (self.term(), Index(self.raw.raft.raft_log.committed));
+        let term = self.term();
+        let commit = Index(self.raw.raft.raft_log.committed);
         self.uncommitted.release_committed(term, commit);
         let bytes: usize = entries.iter().map(|(_, data)| size_of::<Entry>() + data.len()).sum();
         let uncommitted_bytes = self.uncommitted.bytes;
@@ -91,7 +92,8 @@ impl Raftrs {
                 entry.data = data;
             // As in etcd, an empty entry replaces a configuration change that cannot be accepted.
             } else if self.may_change(kind, &data) {
-                (entry.entry_type, entry.data) = (kind_to_library(kind), data);
+                entry.entry_type = kind_to_library(kind);
+                entry.data = data;
                 self.raw.raft.pending_conf_index = index;
             }
             batch.push(entry);

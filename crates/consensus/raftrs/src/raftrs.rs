@@ -84,7 +84,8 @@ impl Raftrs {
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start) -> Self {
         let state = first_state(&config, &start);
-        let (head, last) = (start.marker.position, start.last);
+        let head = start.marker.position;
+        let last = start.last;
         let uses_lease_reads = config.reads == ReadPolicy::Lease;
         let initial_state =
             RaftState::new(hard_state_to_library(state), conf_to_library(&start.marker.conf_state));
@@ -176,7 +177,8 @@ impl Raftrs {
     /// immediately, and assumes that no write is in flight when the member becomes the leader.
     pub(crate) fn may_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        let (last, commit) = (log.last_index(), Index(log.committed));
+        let last = log.last_index();
+        let commit = Index(log.committed);
         let is_durable = log.persisted == last && self.writes.persisted().0 == last;
         let knows_voters = !self.raw.store().unapplied.any(self.apply_progress.applied(), commit);
         self.raw.raft.promotable() && !self.is_installing() && is_durable && knows_voters

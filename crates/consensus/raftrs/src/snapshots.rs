@@ -99,7 +99,8 @@ impl Raftrs {
                 }
                 Some(SnapshotSendState::Requested | SnapshotSendState::InFlight(_)) => {}
                 Some(SnapshotSendState::Arrived(position)) => {
-                    let (previous, commit) = (*position, self.commit.min(position.index));
+                    let previous = *position;
+                    let commit = self.commit.min(position.index);
                     let body = Body::Append { previous, entries: Vec::new(), commit };
                     self.outbox.send(to, Some(self.term()), body);
                 }

@@ -170,7 +170,8 @@ impl Storage for RaftrsStorage {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> Result<Vec<eraftpb::Entry>> {
-        let (first, last) = (Index(low), Index(high).previous());
+        let first = Index(low);
+        let last = Index(high).previous();
         if first <= self.log.head().index {
             return Err(Error::Store(StorageError::Compacted));
         }

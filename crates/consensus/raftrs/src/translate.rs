@@ -35,12 +35,15 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
             MessageType::MsgAppendResponse
         }
         Body::AppendRejected { refused, hint } => {
-            (converted.index, converted.reject) = (refused.0, true);
-            (converted.reject_hint, converted.log_term) = (hint.index.0, hint.term.0);
+            converted.index = refused.0;
+            converted.reject = true;
+            converted.reject_hint = hint.index.0;
+            converted.log_term = hint.term.0;
             MessageType::MsgAppendResponse
         }
         Body::Heartbeat { commit, context } => {
-            (converted.commit, converted.context) = (commit.0, context);
+            converted.commit = commit.0;
+            converted.context = context;
             MessageType::MsgHeartbeat
         }
         Body::HeartbeatAnswer { context } => {
@@ -85,7 +88,8 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
 
 /// Converts a message from raft-rs. Returns `None` if it has no equivalent in [`Body`].
 pub(crate) fn from_library(message: eraftpb::Message) -> Option<Message> {
-    let (from, to) = (NodeId(message.from), NodeId(message.to));
+    let from = NodeId(message.from);
+    let to = NodeId(message.to);
     let has_no_term = message.msg_type == MessageType::MsgReadIndex;
     let term = (!has_no_term).then_some(Term(message.term));
     let log_position = position(message.log_term, message.index);
@@ -135,7 +139,8 @@ pub(crate) fn from_library(message: eraftpb::Message) -> Option<Message> {
 }
 
 fn set_log_position(message: &mut eraftpb::Message, log_position: Position) {
-    (message.index, message.log_term) = (log_position.index.0, log_position.term.0);
+    message.index = log_position.index.0;
+    message.log_term = log_position.term.0;
 }
 
 fn set_vote_request(
@@ -144,7 +149,8 @@ fn set_vote_request(
     transfer: bool,
 ) {
     set_log_position(message, last);
-    (message.commit, message.commit_term) = (committed.index.0, committed.term.0);
+    message.commit = committed.index.0;
+    message.commit_term = committed.term.0;
     if transfer {
         message.context = TRANSFER_CONTEXT.into();
     }
@@ -152,7 +158,8 @@ fn set_vote_request(
 
 fn set_vote_response(message: &mut eraftpb::Message, granted: bool, committed: Position) {
     message.reject = !granted;
-    (message.commit, message.commit_term) = (committed.index.0, committed.term.0);
+    message.commit = committed.index.0;
+    message.commit_term = committed.term.0;
 }
 
 fn position(term: u64, index: u64) -> Position {
@@ -213,7 +220,8 @@ pub(crate) fn kind_to_library(kind: EntryKind) -> EntryType {
 pub(crate) fn snapshot_to_library(marker: &Marker) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let meta = snapshot.mut_metadata();
-    (meta.index, meta.term) = (marker.position.index.0, marker.position.term.0);
+    meta.index = marker.position.index.0;
+    meta.term = marker.position.term.0;
     meta.set_conf_state(conf_to_library(&marker.conf_state));
     snapshot
 }

@@ -93,7 +93,8 @@ impl RangeSet {
             *sum += if is_same { *change } else { 0 };
             is_same
         });
-        let (mut result, mut deltas) = (Self::default(), &deltas[..]);
+        let mut result = Self::default();
+        let mut deltas = &deltas[..];
         // Boundaries that are carried over to the next block, because they are too few to form a
         // block of their own.
         let mut pending = BoundaryBlock::default();
@@ -211,7 +212,8 @@ impl BoundaryBlock {
         if change == 0 {
             return;
         }
-        let (len, depth) = (self.boundaries.len(), self.boundaries.last_depth() + change);
+        let len = self.boundaries.len();
+        let depth = self.boundaries.last_depth() + change;
         if len.is_multiple_of(INDEX_STRIDE) {
             self.sparse_index.push(key, depth);
         }
@@ -283,7 +285,8 @@ impl Boundaries {
         bounds: ops::Range<usize>,
         predicate: impl Fn(&[u8]) -> bool,
     ) -> usize {
-        let (mut from, mut to) = (bounds.start, bounds.end);
+        let mut from = bounds.start;
+        let mut to = bounds.end;
         while from < to {
             let middle = from.midpoint(to);
             if self.get(middle).is_some_and(&predicate) {
@@ -318,7 +321,8 @@ mod tests {
     fn permission(from: usize, to: usize) -> Permission {
         // An end of `KEY_COUNT` stands for the end of the keyspace.
         let range_end = if to == KEY_COUNT { [0].into() } else { key(to) };
-        let (key, range_end) = (key(from).into(), range_end.into());
+        let key = key(from).into();
+        let range_end = range_end.into();
         Permission { key, range_end, ..Permission::default() }
     }
 
@@ -326,7 +330,8 @@ mod tests {
     #[test]
     fn a_set_covers_exactly_the_union_of_its_intervals() {
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut ranges, mut intervals) = (RangeSet::default(), Vec::<(usize, usize)>::new());
+        let mut ranges = RangeSet::default();
+        let mut intervals = Vec::<(usize, usize)>::new();
         let mut counts = [0; KEY_COUNT];
         let mut blocks_max = 0;
         for round in 0..200 {

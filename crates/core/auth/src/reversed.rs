@@ -89,12 +89,15 @@ impl EtcdIntervalTree {
     }
 
     fn insert(&mut self, begin: IntervalBound, end: IntervalBound, order: TreeOrder) {
-        let (mut parent, mut side, mut next) = (None, 0, self.root);
+        let mut parent = None;
+        let mut side = 0;
+        let mut next = self.root;
         while let Some(node_id) = next {
             let node = &self.nodes[node_id];
             let is_before = begin < node.begin
                 || order == TreeOrder::ByKeyAndEnd && begin == node.begin && end < node.end;
-            (parent, side) = (Some(node_id), usize::from(!is_before));
+            parent = Some(node_id);
+            side = usize::from(!is_before);
             next = node.children[side];
         }
         let new_node = self.nodes.len();
@@ -113,7 +116,8 @@ impl EtcdIntervalTree {
             let uncle = self.nodes[grandparent].children[1 - side];
             self.nodes[grandparent].is_red = true;
             if let Some(uncle) = uncle.filter(|uncle| self.nodes[*uncle].is_red) {
-                (self.nodes[parent].is_red, self.nodes[uncle].is_red) = (false, false);
+                self.nodes[parent].is_red = false;
+                self.nodes[uncle].is_red = false;
                 node_id = grandparent;
                 continue;
             }

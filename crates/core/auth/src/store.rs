@@ -135,10 +135,8 @@ impl CachedUser {
     /// permissions.
     pub(crate) fn with_changes(&self, stored: Arc<authpb::User>, diff: PermissionDiff<'_>) -> Self {
         let cached = self.permitted.get();
-        let (removed, added) = (
-            diff.removed.iter().filter(has_non_empty_key),
-            diff.added.iter().filter(has_non_empty_key),
-        );
+        let removed = diff.removed.iter().filter(has_non_empty_key);
+        let added = diff.added.iter().filter(has_non_empty_key);
         let permitted = cached.map(|cached| cached.with_changes(removed, added));
         let permitted = permitted.map(Box::new).map_or_else(OnceBox::new, OnceBox::with_value);
         Self::with_cache(stored, permitted)
@@ -371,7 +369,8 @@ impl Auth {
         let stored = self.roles.get(role).ok_or(AuthRefusal::RoleNotFound)?;
         // The role `root` permits everything, regardless of the permissions that it stores.
         if role == ROOT {
-            let (perm_type, range_end) = (Type::Readwrite.into(), Bytes::from_static(&[0]));
+            let perm_type = Type::Readwrite.into();
+            let range_end = Bytes::from_static(&[0]);
             return Ok(alloc::vec![Permission { perm_type, key: Bytes::new(), range_end }]);
         }
         Ok(stored.key_permission.clone())

@@ -13,7 +13,8 @@ use crate::{Access, Auth, AuthRefusal, Caller, Change};
 const WITH_PASSWORD: UserAddOptions = UserAddOptions { no_password: false };
 
 fn permission(perm_type: Type, key: &[u8], range_end: &[u8]) -> Option<Permission> {
-    let (key, range_end) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(range_end));
+    let key = Bytes::copy_from_slice(key);
+    let range_end = Bytes::copy_from_slice(range_end);
     Some(Permission { perm_type: perm_type.into(), key, range_end })
 }
 
@@ -239,18 +240,21 @@ fn a_range_is_permitted_if_each_of_its_keys_is() {
         let mut auth = enabled_auth();
         let mut permitted = [false; LETTERS.len()];
         for _ in 0..random.usize(..5) {
-            let (from, to) = (random.usize(..LETTERS.len()), random.usize(..=LETTERS.len()));
+            let from = random.usize(..LETTERS.len());
+            let to = random.usize(..=LETTERS.len());
             let end = LETTERS.get(to).map_or(vec![0], |end| vec![*end]);
             let grant = permission(Type::Read, &LETTERS[from..=from], &end);
             if auth.grant_permission("reader", grant).is_ok() {
                 permitted[from..to].fill(true);
             }
         }
-        let (from, to) = (random.usize(..LETTERS.len()), random.usize(..LETTERS.len()));
+        let from = random.usize(..LETTERS.len());
+        let to = random.usize(..LETTERS.len());
         if from >= to {
             continue;
         }
-        let (start, end) = (char::from(LETTERS[from]), char::from(LETTERS[to]));
+        let start = char::from(LETTERS[from]);
+        let end = char::from(LETTERS[to]);
         let expected = permitted[from..to].iter().all(|one| *one);
         let ranges = auth.permissions_of("reader", "root").unwrap();
         let result = can_read(&auth, &start.to_string(), &end.to_string());
@@ -266,10 +270,13 @@ fn cached_permissions_match_recomputed_ones_after_every_change() {
     const KEYS: [&[u8]; 6] = [b"a", b"b", b"c", b"d", b"", b"\0"];
     let mut random = fastrand::Rng::with_seed(1);
     let mut auth = enabled_auth();
-    let (mut granted, mut denied) = (0, 0);
+    let mut granted = 0;
+    let mut denied = 0;
     for _ in 0..3_000 {
-        let (user, role) = (NAMES[random.usize(..2)], NAMES[random.usize(..3)]);
-        let (key, end) = (KEYS[random.usize(..KEYS.len())], KEYS[random.usize(..KEYS.len())]);
+        let user = NAMES[random.usize(..2)];
+        let role = NAMES[random.usize(..3)];
+        let key = KEYS[random.usize(..KEYS.len())];
+        let end = KEYS[random.usize(..KEYS.len())];
         let access = [Type::Read, Type::Write, Type::Readwrite][random.usize(..3)];
         // Some changes are refused.
         drop(match random.u8(..16) {

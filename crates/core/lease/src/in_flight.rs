@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn a_revoked_lease_is_forgotten_only_beyond_the_limit() {
-        let (mut in_flight, live_leases) = (InFlightCheckpoints::default(), 3);
+        let mut in_flight = InFlightCheckpoints::default();
+        let live_leases = 3;
         for id in (0..).take(REVOKED_MAX + live_leases + 2).map(LeaseId) {
             assert!(in_flight.try_start_checkpoint(id));
         }

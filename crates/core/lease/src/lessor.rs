@@ -249,7 +249,8 @@ impl Lessor {
         self.demote();
         self.is_leader = true;
         self.grace_until = now + self.config.grace_period();
-        let (mut checkpointed, mut restarted) = (Vec::new(), Vec::new());
+        let mut checkpointed = Vec::new();
+        let mut restarted = Vec::new();
         for (id, lease) in &self.leases {
             let time_left = seconds(
                 lease.ttl_after_failover_s() / if injected_bug!(LeaseShortened) { 2 } else { 1 },

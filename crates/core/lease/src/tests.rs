@@ -97,7 +97,8 @@ fn an_expired_lease_is_never_revived_by_the_same_leader() {
 
 #[test]
 fn a_late_keep_alive_moves_its_lease_ahead_of_a_backlog_once() {
-    let (mut lessor, late) = (leader(CONFIG, &[]), LeaseId(3_000));
+    let mut lessor = leader(CONFIG, &[]);
+    let late = LeaseId(3_000);
     for id in 1..=late.0 {
         lessor.grant(at(0), LeaseId(id), 5).unwrap();
     }

@@ -105,7 +105,8 @@ impl BootstrapCheck {
     /// database, so it has no votes or acknowledged entries to lose with its own disk.
     #[must_use]
     pub fn new(flags: StartFlags, ignores_peers: bool) -> Option<Self> {
-        let (peers_to_query, queued_effects) = (ignores_peers.then(BTreeMap::new), VecDeque::new());
+        let peers_to_query = ignores_peers.then(BTreeMap::new);
+        let queued_effects = VecDeque::new();
         (!flags.has_journal).then_some(Self {
             flags,
             peers_to_query,
@@ -129,7 +130,8 @@ impl BootstrapCheck {
     }
 
     fn begin_round(&mut self, view: Box<MemberView>) -> Vec<Effect> {
-        let (mut effects, peers) = (Vec::new(), view.peers());
+        let mut effects = Vec::new();
+        let peers = view.peers();
         let local_member = view.members.current.get(&view.identity.node);
         // A member that has applied a leader's entry, or has published its client URLs, is past its
         // bootstrap and can trust all peers.
@@ -164,7 +166,8 @@ impl BootstrapCheck {
         responses: Vec<(NodeId, Membership)>,
         view: &MemberView,
     ) -> Vec<Effect> {
-        let (local_id, mut effects) = (view.identity.node, Vec::new());
+        let local_id = view.identity.node;
+        let mut effects = Vec::new();
         for (peer, membership) in responses {
             if membership.cluster != view.identity.cluster {
                 // A restore with a new token or a raised revision has replaced the IDs that this

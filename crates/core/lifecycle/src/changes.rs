@@ -40,8 +40,8 @@ impl ReconfigRules {
             return Ok(());
         }
         let is_healthy = |voter: &&Member| connected_for(NodeId(voter.id)) >= Some(HEALTHY_AFTER);
-        let (voter_count, healthy_count) =
-            (members.voters(), voters(members).filter(is_healthy).count());
+        let voter_count = members.voters();
+        let healthy_count = voters(members).filter(is_healthy).count();
         // A member counts as started once it has published its name.
         let count_started = |except: Option<NodeId>| {
             voters(members)

@@ -322,7 +322,8 @@ impl DiscoveryRound {
 }
 
 fn join_with_listed_id(report: &ClusterReport, local: &Member) -> JoinDecision {
-    let (cluster, members) = (ClusterId(report.cluster), report.members.clone());
+    let cluster = ClusterId(report.cluster);
+    let members = report.members.clone();
     JoinDecision::JoinWithListedId(
         Membership { cluster, members, first_revision: None },
         NodeId(local.id),
@@ -356,7 +357,8 @@ mod tests {
                 name: id.to_string(),
                 client_urls: "ql".contains(letter).then(|| id.to_string()).into_iter().collect(),
             };
-            let (members, has_quorum) = ((1..=3).map(member).collect(), letter == 'q');
+            let members = (1..=3).map(member).collect();
+            let has_quorum = letter == 'q';
             let response = match letter {
                 'e' => Ok(MachinePresence::Empty {
                     member: member(id),
@@ -387,7 +389,8 @@ mod tests {
 
     #[test]
     fn only_the_first_bootstrap_member_bootstraps_and_only_if_all_are_empty() {
-        let (letters, mut bootstrappers) = (['e', 's', 'o', 'f', 'n', 'q', 'l'], Vec::new());
+        let letters = ['e', 's', 'o', 'f', 'n', 'q', 'l'];
+        let mut bootstrappers = Vec::new();
         for number in 0..7_usize.pow(4) {
             let word: String =
                 [1, 7, 49, 343].iter().map(|divisor| letters[number / divisor % 7]).collect();

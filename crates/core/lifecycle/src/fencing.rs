@@ -140,7 +140,8 @@ pub enum RestoreScope {
 impl TimelineRecord {
     /// Updates the record from the member's current state. A change of timeline clears the fence.
     pub(crate) fn update(&mut self, view: &MemberView, scope: RestoreScope) {
-        let (mut voters, mut learners) = (Vec::new(), Vec::new());
+        let mut voters = Vec::new();
+        let mut learners = Vec::new();
         self.unstarted.clear();
         self.source = None;
         self.member = Some(view.identity.node.0);
@@ -161,12 +162,14 @@ impl TimelineRecord {
             self.forks.forced_after.clear();
         }
         if relation.differs() {
-            (self.fence, self.rejected) = (None, Vec::new());
+            self.fence = None;
+            self.rejected = Vec::new();
             self.former_peers.splice(..0, old_voters);
             self.former_peers.truncate(FORMER_PEERS_MAX);
         }
         self.former_peers.retain(|url| !self.voters.contains(url) && !learners.contains(url));
-        (self.cluster, self.learners) = (view.identity.cluster.0, learners);
+        self.cluster = view.identity.cluster.0;
+        self.learners = learners;
         self.timeline.clone_from(&view.timeline);
     }
 
@@ -371,7 +374,8 @@ impl TimelineRecord {
     /// has no timeline ID yet is ignored, because its cluster has never had a leader, and may never
     /// elect one.
     fn fork_path(&self, report: &TimelineReport) -> Option<ForkPath> {
-        let (own_id, reported) = (self.timeline.id?, &report.timeline);
+        let own_id = self.timeline.id?;
+        let reported = &report.timeline;
         // Pair each fork with the timeline that it created, newest first, back to the fork from
         // this member's timeline.
         let forks = Vec::from_iter(lineage(reported).zip(&reported.ancestors));

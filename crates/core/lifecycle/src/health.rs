@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn slow_probes_extend_the_grace_period_temporarily() {
-        let (mut grace, [one, two, seven]) =
-            (ProbeGracePeriod::default(), [1, 2, 7].map(Duration::from_secs));
+        let mut grace = ProbeGracePeriod::default();
+        let [one, two, seven] = [1, 2, 7].map(Duration::from_secs);
         grace.record(one, seven);
         assert!(grace.covers(two) && !grace.covers(seven));
         (0..5).for_each(|_| grace.record(Duration::ZERO, seven));

@@ -189,7 +189,8 @@ impl MemberRegistration {
     }
 
     fn register(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
-        let (local_id, local_member) = (self.local_id(), &self.config.local_member);
+        let local_id = self.local_id();
+        let local_member = &self.config.local_member;
         if obs.members.current.contains_key(&local_id) || obs.members.removed.contains(&local_id) {
             let urls = &local_member.peer_urls;
             info!("local-member-id" = %local_id, "peer-urls" = ?urls, "registered local member");
@@ -253,12 +254,14 @@ impl MemberRegistration {
     fn stop_for_taken_url(&self) -> Effect {
         let url_holder =
             self.url_holder.as_ref().expect("the member stops only if a URL holder exists");
-        let (holder, urls) = (NodeId(url_holder.id), url_holder.peer_urls.join(","));
+        let holder = NodeId(url_holder.id);
+        let urls = url_holder.peer_urls.join(",");
         Effect::Stop(StopReason::PeerUrlTaken { holder, urls })
     }
 
     fn expire_inactive_members(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
-        let (local_id, pause) = (self.local_id(), Effect::Pause(self.config.election_timeout));
+        let local_id = self.local_id();
+        let pause = Effect::Pause(self.config.election_timeout);
         // This member may have caught up from a checkpoint (a snapshot) that contains its removal,
         // without ever applying the entry that removed it.
         if obs.members.removed.contains(&local_id) {
@@ -348,7 +351,9 @@ mod tests {
             election_timeout: second,
             expiry_rounds: EXPIRY_ROUNDS,
         });
-        let (mut timeouts, mut pinged, mut event) = (0, BTreeSet::new(), Event::Done);
+        let mut timeouts = 0;
+        let mut pinged = BTreeSet::new();
+        let mut event = Event::Done;
         loop {
             match registration.next(mem::replace(&mut event, Event::Done)) {
                 Effect::Observe => event = Event::Observed(obs.clone()),

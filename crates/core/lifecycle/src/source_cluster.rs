@@ -100,7 +100,9 @@ mod tests {
     /// Builds a response whose member list has the restored member if `is_learner` is set.
     fn response(timeline: &str, has_leader: bool, is_learner: Option<bool>) -> [SourceResponse; 1] {
         let own = |is_learner| {
-            let (peer_urls, name, client_urls) = (vec!["own".into()], String::new(), Vec::new());
+            let peer_urls = vec!["own".into()];
+            let name = String::new();
+            let client_urls = Vec::new();
             Member { id: 1, peer_urls, is_learner, name, client_urls }
         };
         let other = Member { id: 2, peer_urls: vec!["other".into()], ..own(false) };

@@ -63,7 +63,8 @@ impl Arena {
         if self.page.capacity() < bytes.len() {
             let capacity =
                 if self.has_page { PAGE_BYTES } else { FIRST_PAGE_BYTES.max(bytes.len()) };
-            (self.page, self.has_page) = (BytesMut::with_capacity(capacity), true);
+            self.page = BytesMut::with_capacity(capacity);
+            self.has_page = true;
         }
         self.page.extend_from_slice(bytes);
         self.page.split().freeze()

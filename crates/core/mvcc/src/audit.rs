@@ -21,9 +21,11 @@ impl Reader<'_> {
     ///
     /// Fails if the engine reports a fault.
     pub fn heads_match_history(&self) -> Result<bool, Fault> {
-        let (full_range, scan_mode) =
-            ((Bound::Unbounded, Bound::Unbounded), (Direction::Ascending, Projection::Records));
-        let (mut is_consistent, mut matched_heads, mut live_heads) = (true, 0_u64, 0_u64);
+        let full_range = (Bound::Unbounded, Bound::Unbounded);
+        let scan_mode = (Direction::Ascending, Projection::Records);
+        let mut is_consistent = true;
+        let mut matched_heads = 0_u64;
+        let mut live_heads = 0_u64;
         scan(self.view, REVISIONS, full_range, scan_mode, &mut |key, value| {
             let version = StoredVersion::read(value)?;
             let meta = version.meta()?;

@@ -186,9 +186,12 @@ impl Reader<'_> {
         Selection { wants, kept_bytes_max, read_bytes_max, revision_bytes_max }: Selection<'_>,
     ) -> Result<(Vec<Arc<Changes>>, Revision), Fault> {
         let mut selected: Vec<Changes> = Vec::new();
-        let (mut kept_bytes, mut read_bytes, mut current_revision, mut complete_through) =
-            (0, 0, from, to);
-        let (mut kept_bytes_before, mut first_events) = (0, FirstEventIndex::default());
+        let mut kept_bytes = 0;
+        let mut read_bytes = 0;
+        let mut current_revision = from;
+        let mut complete_through = to;
+        let mut kept_bytes_before = 0;
+        let mut first_events = FirstEventIndex::default();
         self.each_change(RevisionKey::first(from)..=RevisionKey::last(to), &mut |change| {
             let revision = change.at.main;
             if revision != current_revision
@@ -197,13 +200,15 @@ impl Reader<'_> {
                 complete_through = current_revision;
                 return Step::Stop;
             }
-            (current_revision, read_bytes) = (revision, read_bytes + change.bytes);
+            current_revision = revision;
+            read_bytes += change.bytes;
             if !wants(revision, change.key()) {
                 return Step::Next;
             }
             if selected.last().is_none_or(|last| last.revision != revision) {
                 selected.push(Changes { revision, events: Vec::new() });
-                (kept_bytes_before, first_events) = (kept_bytes, FirstEventIndex::default());
+                kept_bytes_before = kept_bytes;
+                first_events = FirstEventIndex::default();
             }
             let mut event = change.event();
             let events = &mut selected
@@ -240,7 +245,8 @@ impl Reader<'_> {
         positions: RangeInclusive<RevisionKey>,
         visit: &mut dyn FnMut(&StoredChange<'_>) -> Step,
     ) -> Result<(), Fault> {
-        let (from, to) = (positions.start().encode(), positions.end().encode());
+        let from = positions.start().encode();
+        let to = positions.end().encode();
         let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
         let scan_mode = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, scan_mode, &mut |key, value| {
@@ -291,6 +297,7 @@ fn decode_event(at: RevisionKey, version: &StoredVersion<'_>, meta: &Meta) -> Ev
     let encoded = encode_put(version.record());
     let tail = encoded.slice(encoded.len() - version.record().len()..);
     let key = tail.slice_ref(meta.key(&tail));
-    let (kind, create) = (EventKind::Put, meta.version == 1);
+    let kind = EventKind::Put;
+    let create = meta.version == 1;
     Event { key, kind, create, encoded, previous }
 }

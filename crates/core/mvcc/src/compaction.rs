@@ -66,7 +66,8 @@ impl Compaction {
     /// Returns the compaction that is scheduled but not finished, if there is one.
     #[must_use]
     pub fn pending(store: &Store) -> Option<Self> {
-        let (from, to) = (store.finished, store.compacted);
+        let from = store.finished;
+        let to = store.compacted;
         // The revision of the last compaction is included, because its tombstones were kept.
         let next = RevisionKey::first(Revision(from.0.max(0)));
         (from < to).then_some(Self { from, to, next })
@@ -110,20 +111,24 @@ impl Compaction {
         budget: Budget,
     ) -> Result<(Vec<CompactionCandidate>, bool), Fault> {
         let mut candidates = Vec::new();
-        let (mut versions, mut bytes) = (0, 0);
+        let mut versions = 0;
+        let mut bytes = 0;
         let mut is_finished = true;
         let to = if injected_bug!(CompactionOffByOne) { self.to.next() } else { self.to };
-        let (from, to) = (self.next.encode(), RevisionKey::last(to).encode());
+        let from = self.next.encode();
+        let to = RevisionKey::last(to).encode();
         let bounds = (Bound::Included(&from[..]), Bound::Included(&to[..]));
         let scan_mode = (Direction::Ascending, Projection::Records);
         scan(&group.overlay, REVISIONS, bounds, scan_mode, &mut |key, value| {
             let at = RevisionKey::decode(key)
                 .ok_or_else(|| corrupt_table(REVISIONS, "a key is not a revision"))?;
             if versions == budget.versions_max || bytes >= budget.bytes_max {
-                (self.next, is_finished) = (at, false);
+                self.next = at;
+                is_finished = false;
                 return Ok(Step::Stop);
             }
-            (versions, bytes) = (versions + 1, bytes + value.len());
+            versions += 1;
+            bytes += value.len();
             let version = StoredVersion::read(value)?;
             if version.tombstone || version.previous.is_some() {
                 let key = Bytes::copy_from_slice(version.meta()?.key(version.record()));

@@ -45,7 +45,8 @@ impl Reader<'_> {
         // Start from the newest count, and undo the changes since `at`.
         let newest_count = self.count_newest(keys)?;
         if let Some(changes) = self.store.recent.changes_after(at) {
-            let (mut created, mut deleted) = (0, 0);
+            let mut created = 0;
+            let mut deleted = 0;
             for change in changes.filter(|change| keys.contains(&change.key)) {
                 created += u64::from(change.created);
                 deleted += u64::from(!change.created);
@@ -79,7 +80,8 @@ impl Reader<'_> {
         let fences = &self.store.fences;
         let second_block = fences.next_block(&fences.block(keys.start()));
         let blocks = core::iter::successors(second_block, |block| fences.next_block(block));
-        let (mut starts, mut count) = (Vec::new(), 0);
+        let mut starts = Vec::new();
+        let mut count = 0;
         for block in blocks.take_while(|block| keys.contains(block.start)) {
             starts.push((count, block.start));
             count += block.live;
@@ -230,7 +232,9 @@ impl Reader<'_> {
         at: Revision,
         newest_count: u64,
     ) -> Result<Option<u64>, Fault> {
-        let (mut created, mut deleted, mut changes_read) = (0, 0, 0);
+        let mut created = 0;
+        let mut deleted = 0;
+        let mut changes_read = 0;
         let from = RevisionKey::first(at.next()).encode();
         let bounds = (Bound::Included(&from[..]), Bound::Unbounded);
         let scan_mode = (Direction::Ascending, Projection::Records);
@@ -245,8 +249,8 @@ impl Reader<'_> {
             if (is_creation || version.tombstone)
                 && keys.contains(version.meta()?.key(version.record()))
             {
-                (created, deleted) =
-                    (created + u64::from(is_creation), deleted + u64::from(version.tombstone));
+                created += u64::from(is_creation);
+                deleted += u64::from(version.tombstone);
             }
             Ok(Step::Next)
         })?;

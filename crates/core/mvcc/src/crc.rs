@@ -45,12 +45,14 @@ impl Crc32c {
     /// Converts this checksum into a suffix. `length` is the length of the input that it covers.
     pub(crate) fn suffix(self, mut length: u64) -> CrcSuffix {
         // Exponentiation by squaring, starting from x⁸ (one byte).
-        let (mut shift, mut power) = (ONE, ONE >> 8);
+        let mut shift = ONE;
+        let mut power = ONE >> 8;
         while length > 0 {
             if length % 2 == 1 {
                 shift = multiply(shift, power);
             }
-            (length, power) = (length / 2, multiply(power, power));
+            length /= 2;
+            power = multiply(power, power);
         }
         CrcSuffix { crc: self.0, shift }
     }

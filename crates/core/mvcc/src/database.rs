@@ -147,7 +147,8 @@ impl Group {
     /// the newest versions.
     pub fn set_compacted(&mut self, scheduled: Revision, finished: Revision) {
         let store = &mut self.store;
-        (store.compacted, store.finished) = (scheduled.max(finished), finished);
+        store.compacted = scheduled.max(finished);
+        store.finished = finished;
         store.revision = store.revision.max(store.compacted);
         self.overlay.put(KEYSPACE, CURRENT, store.encode_revision());
         for (name, revision) in

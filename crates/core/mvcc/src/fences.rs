@@ -161,11 +161,13 @@ impl Fences {
     /// Returns the subranges of `keys` that remain after skipping the blocks without live keys, in
     /// ascending order. Returns `None` if there is no block to skip.
     pub(crate) fn occupied_ranges<'a>(&'a self, keys: &'a Interval) -> Option<Vec<Bounds<'a>>> {
-        let ((start, end), first) = (keys.bounds(), self.find(keys.start()));
+        let (start, end) = keys.bounds();
+        let first = self.find(keys.start());
         let chunks = self.chunks[first.0 + 1..].iter();
         let chunks = chunks.take_while(|chunk| keys.contains(&chunk.fences[0].start));
         let (first_fence, following) = self.chunks[first.0].fences[first.1..].split_first()?;
-        let (mut ranges, mut range_start) = (Vec::new(), (first_fence.live > 0).then_some(start));
+        let mut ranges = Vec::new();
+        let mut range_start = (first_fence.live > 0).then_some(start);
         for fence in following.iter().chain(chunks.flat_map(|chunk| &chunk.fences)) {
             if range_start.is_some() == (fence.live > 0) {
                 continue;
@@ -191,7 +193,8 @@ impl Fences {
 
     fn block_at(&self, position: (usize, usize)) -> KeyBlock<'_> {
         let fence = &self.chunks[position.0].fences[position.1];
-        let (start, live) = (&fence.start, u64::from(fence.live));
+        let start = &fence.start;
+        let live = u64::from(fence.live);
         KeyBlock { start, live, all_live: fence.deleted == 0, position }
     }
 
@@ -208,15 +211,20 @@ impl Fences {
         let chunk = self.chunk_mut(position.0);
         let fence = &mut chunk.fences[position.1];
         match head_change {
-            HeadChange::Created => (fence.live, chunk.live) = (fence.live + 1, chunk.live + 1),
+            HeadChange::Created => {
+                fence.live += 1;
+                chunk.live += 1;
+            }
             HeadChange::Purged => fence.deleted -= 1,
             HeadChange::Deleted => {
-                (fence.live, chunk.live) = (fence.live - 1, chunk.live - 1);
+                fence.live -= 1;
+                chunk.live -= 1;
                 fence.deleted += 1;
             }
             HeadChange::TombstoneImported => fence.deleted += 1,
             HeadChange::Recreated => {
-                (fence.live, chunk.live) = (fence.live + 1, chunk.live + 1);
+                fence.live += 1;
+                chunk.live += 1;
                 fence.deleted -= 1;
             }
         }
@@ -246,7 +254,8 @@ impl Fences {
     pub(crate) fn record_deletions<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut keys = keys.peekable();
         while let Some(first) = keys.next() {
-            let (position, mut count) = (self.find(first), 1);
+            let position = self.find(first);
+            let mut count = 1;
             let end = self.next_block(&self.block_at(position)).map(|next| next.start);
             while keys.next_if(|key| end.is_none_or(|end| *key < end)).is_some() {
                 count += 1;
@@ -327,7 +336,8 @@ impl Fences {
             }
             let half = &mut halves[usize::from(heads_read >= fence.heads() / 2)];
             let count = if KeyHead::read(value)?.is_live() { &mut half.0 } else { &mut half.1 };
-            (*count, heads_read) = (*count + 1, heads_read + 1);
+            *count += 1;
+            heads_read += 1;
             Ok(Step::Next)
         })?;
         if heads_read != fence.heads() {
@@ -359,7 +369,8 @@ impl Fences {
             self.drop_empty_chunk(position.0);
             return;
         }
-        let (left, right) = (&chunk.fences[position.1 - 1], &chunk.fences[position.1]);
+        let left = &chunk.fences[position.1 - 1];
+        let right = &chunk.fences[position.1];
         // Keep blocks without live keys separate, so that scans can skip them: the engine may still
         // hold many tombstones there.
         let both_or_neither_live = (left.live == 0) == (right.live == 0);
@@ -369,7 +380,8 @@ impl Fences {
         let chunk = self.chunk_mut(position.0);
         let removed = chunk.fences.remove(position.1);
         let left = &mut chunk.fences[position.1 - 1];
-        (left.live, left.deleted) = (left.live + removed.live, left.deleted + removed.deleted);
+        left.live += removed.live;
+        left.deleted += removed.deleted;
     }
 
     /// Removes a chunk that consists of one empty block, if the previous block has no live keys

@@ -44,7 +44,8 @@ impl Overlay {
     /// Sets the value of a key of any length.
     pub fn put_folded(&mut self, table: Table, key: Bytes, value: Bytes) {
         let Cow::Owned(folded) = fold(&key) else { return self.put(table, key, value) };
-        let (suffix, mut length) = (&key[PREFIX_BYTES..], Vec::new());
+        let suffix = &key[PREFIX_BYTES..];
+        let mut length = Vec::new();
         write_varint(&mut length, suffix.len() as u64);
         self.put(table, folded, [&length, suffix, &value].concat());
     }
@@ -73,9 +74,11 @@ impl View for Unfolded<'_> {
         projection: Projection,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault> {
-        let (low, high) = (widen(bounds.0, u8::MIN), widen(bounds.1, u8::MAX));
+        let low = widen(bounds.0, u8::MIN);
+        let high = widen(bounds.1, u8::MAX);
         let stored_bounds = (low.as_ref().map(|key| &key[..]), high.as_ref().map(|key| &key[..]));
-        let (view, seek_target) = (self.0, None);
+        let view = self.0;
+        let seek_target = None;
         let mut scan =
             UnfoldingScan { view, table, bounds, direction, projection, visit, seek_target };
         let mut visited_prefix = Vec::new();
@@ -161,7 +164,8 @@ impl UnfoldingScan<'_> {
     ) -> Result<(Vec<SuffixEntry>, bool), Fault> {
         let is_ascending = self.direction == Direction::Ascending;
         let size = |suffix: &[u8], value: &[u8]| SORTED_OVERHEAD_BYTES + suffix.len() + value.len();
-        let (mut records, mut bytes) = (BTreeMap::new(), 0);
+        let mut records = BTreeMap::new();
+        let mut bytes = 0;
         // The first suffix that did not fit in memory. It and all later ones are left for the next
         // pass.
         let mut first_deferred: Option<Vec<u8>> = None;

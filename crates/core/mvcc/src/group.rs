@@ -239,7 +239,8 @@ impl Group {
         let previous = head.as_ref().filter(|head| head.is_live());
         let (revision_key, version) = write_version(&mut self.arena, at, false, previous, &record);
         let stored = &version[version.len() - record.len()..];
-        let (encoded, bytes) = (encode_put(stored), stored.len() as u64);
+        let encoded = encode_put(stored);
+        let bytes = stored.len() as u64;
         self.overlay.put(REVISIONS, revision_key, version);
 
         self.store.size += size::version_size(key.len(), bytes) + size::inline_copy_size(bytes);
@@ -255,9 +256,10 @@ impl Group {
             self.store.fences.record_change(&self.overlay, key, head_change)?;
             self.store.recent.push(at.main, true, key);
         }
-        let (key, previous) =
-            (shared_key(&encoded, &record), self.previous_state(key, head.as_ref())?);
-        let (kind, create) = (EventKind::Put, superseded.is_none());
+        let previous = self.previous_state(key, head.as_ref())?;
+        let key = shared_key(&encoded, &record);
+        let kind = EventKind::Put;
+        let create = superseded.is_none();
         self.record_event(Event { key, kind, create, encoded, previous }, value.len());
         Ok(superseded)
     }
@@ -283,12 +285,14 @@ impl Group {
         keys: &Interval,
         bytes_max: usize,
     ) -> Result<(Vec<SupersededVersion>, Option<Interval>), Fault> {
-        let (mut to_delete, mut rest) = (Vec::<(KeyHead, SupersededVersion)>::new(), None);
+        let mut to_delete = Vec::<(KeyHead, SupersededVersion)>::new();
+        let mut rest = None;
         if let Some(key) = keys.as_single() {
             let head = self.reader().head(key)?;
             to_delete.extend(head.and_then(|head| Some((head, live_version(key, &head)?))));
         } else {
-            let (mut arena, mut bytes) = (Arena::new(), self.command_bytes);
+            let mut arena = Arena::new();
+            let mut bytes = self.command_bytes;
             let scan_mode = (Direction::Ascending, Projection::Records);
             scan(&self.overlay, HEADS, keys.bounds(), scan_mode, &mut |key, value| {
                 let head = KeyHead::read(value)?;
@@ -341,7 +345,8 @@ impl Group {
         self.write_store_changes();
         self.written_store = Arc::new(self.store.clone());
         self.store.revision = previous_revision;
-        (self.command_bytes, self.has_pieces) = (0, true);
+        self.command_bytes = 0;
+        self.has_pieces = true;
         engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
         // The rest of the command needs a view that includes this chunk. Most of what it scans is
         // about to be deleted, so bypass the engine's cache.
@@ -467,7 +472,8 @@ impl Group {
 
     /// Adds the changed fences, revision and size to the batch.
     fn write_store_changes(&mut self) {
-        let (store, old) = (&mut self.store, &self.written_store);
+        let store = &mut self.store;
+        let old = &self.written_store;
         store.fences.write(&old.fences, &mut self.overlay);
         store.recent.finish_batch(store.revision);
         if (store.revision, store.has_long_keys) != (old.revision, old.has_long_keys) {

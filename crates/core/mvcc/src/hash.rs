@@ -91,7 +91,8 @@ impl Reader<'_> {
     ///
     /// Fails if the engine reports a fault.
     pub fn retains_any_key(&self, at: Revision) -> Result<bool, Fault> {
-        let (mut has_older_key, mut has_created_key) = (false, false);
+        let mut has_older_key = false;
+        let mut has_created_key = false;
         let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead: 1 };
         self.scan(&Interval::all(), at, walk, &mut |record| {
             *if record.meta.create == at { &mut has_created_key } else { &mut has_older_key } =
@@ -125,7 +126,8 @@ impl Reader<'_> {
         at: Revision,
         visit: &mut dyn FnMut(StoredVersion<'_>) -> Result<Step, Fault>,
     ) -> Result<(), Fault> {
-        let (start, end) = (RevisionKey::first(at).encode(), RevisionKey::last(at).encode());
+        let start = RevisionKey::first(at).encode();
+        let end = RevisionKey::last(at).encode();
         let bounds = (Bound::Included(&start[..]), Bound::Included(&end[..]));
         let scan_mode = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, scan_mode, &mut |_, value| {
@@ -167,7 +169,8 @@ impl Reader<'_> {
         let superseded_through = if retains_any { revision } else { compacted.max(Revision(0)) };
         // The pass that collects the superseded versions also hashes the versions above the
         // compacted revision, which are all included. So each version is usually read only once.
-        let (mut older, mut newer) = (VersionHasher::default(), VersionHasher::default());
+        let mut older = VersionHasher::default();
+        let mut newer = VersionHasher::default();
         let mut superseded = SupersededSet::new(RevisionKey::default(), compacted);
         self.each_version_since_compaction(compacted, revision, |at, version| {
             if at.main <= superseded_through {
@@ -180,7 +183,8 @@ impl Reader<'_> {
         loop {
             // Hash the versions up to the compacted revision. This takes one iteration, unless the
             // superseded set overflowed.
-            let (first, first_excluded) = (superseded.first, superseded.first_excluded);
+            let first = superseded.first;
+            let first_excluded = superseded.first_excluded;
             let end = first_excluded.unwrap_or(RevisionKey::first(compacted.next()));
             let sorted = superseded.into_sorted();
             self.each_hashed_version(first..end, &sorted, compacted, |at, stored| {
@@ -238,7 +242,8 @@ impl Reader<'_> {
         if range.is_empty() {
             return Ok(());
         }
-        let (start, end) = (range.start.encode(), range.end.encode());
+        let start = range.start.encode();
+        let end = range.end.encode();
         let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let scan_mode = (Direction::Ascending, Projection::Records);
         scan(self.view, REVISIONS, bounds, scan_mode, &mut |key, value| {

@@ -57,7 +57,8 @@ impl<'a> ReadAheadBuffer<'a> {
     pub(crate) fn new(reader: Reader<'a>, ahead: usize) -> Self {
         let ahead = ahead.max(1);
         let base_window = ahead.min(BUFFER_KEYS_MAX);
-        let (records, unfetched) = (Vec::new(), Vec::new());
+        let records = Vec::new();
+        let unfetched = Vec::new();
         Self {
             reader,
             records,
@@ -166,7 +167,8 @@ impl<'a> ReadAheadBuffer<'a> {
         run: &[(RevisionKey, usize)],
         bytes_max: usize,
     ) -> Result<usize, Fault> {
-        let (first, last) = (run[0].0.encode(), run[run.len() - 1].0.encode());
+        let first = run[0].0.encode();
+        let last = run[run.len() - 1].0.encode();
         let bounds = (Bound::Included(&first[..]), Bound::Included(&last[..]));
         let scan_mode = (Direction::Ascending, Projection::Records);
         let mut rest = run.iter();

@@ -78,7 +78,8 @@ impl Store {
         // A compaction's progress is not stored, so an unfinished one may have removed any of its
         // versions.
         let interrupted_compaction = if finished < compacted { compacted } else { NEVER_COMPACTED };
-        let (fences, recent) = (Fences::open(view)?, RecentKeyChanges::new(revision));
+        let fences = Fences::open(view)?;
+        let recent = RecentKeyChanges::new(revision);
         let has_long_keys =
             view.get(KEYSPACE, CURRENT)?.is_some_and(|value| value.ends_with(LONG_KEYS_MARKER));
         let mut store = Self {

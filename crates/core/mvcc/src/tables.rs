@@ -160,7 +160,8 @@ impl<'a> StoredVersion<'a> {
             let main = Revision(i64::try_from(main).ok()?);
             let previous = RevisionKey { main, sub: u32::try_from(sub).ok()? };
             let previous = (previous != RevisionKey::default()).then_some(previous);
-            let (tombstone, previous_bytes) = (flags & TOMBSTONE != 0, flags >> 1);
+            let tombstone = flags & TOMBSTONE != 0;
+            let previous_bytes = flags >> 1;
             Some(Self { tombstone, previous, previous_bytes, start, value })
         };
         read().ok_or_else(|| corrupt_table(REVISIONS, "the header of a version is malformed"))
@@ -194,7 +195,8 @@ pub(crate) fn write_version(
 ) -> (Bytes, Bytes) {
     let (previous, previous_bytes) =
         previous.map_or_else(Default::default, |head| (head.at, head.bytes));
-    let (main, sub) = (previous.main.0.cast_unsigned(), u64::from(previous.sub));
+    let main = previous.main.0.cast_unsigned();
+    let sub = u64::from(previous.sub);
     let flags = previous_bytes << 1 | if tombstone { TOMBSTONE } else { 0 };
     let header_len = varint_len(flags) + varint_len(main) + varint_len(sub);
     // The key is allocated separately, so that a long value has its own buffer, which the engine

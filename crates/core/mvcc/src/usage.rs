@@ -37,7 +37,8 @@ impl Reader<'_> {
     pub fn usage(&self, interval: &Interval, at: Revision) -> Result<Usage, Fault> {
         let keys = self.count(interval, at)?;
         let sample = if keys > EXACT_KEYS_MAX { self.sample(interval, at)? } else { Vec::new() };
-        let (sampled, mut bytes) = (sample.len() as u64, 0);
+        let sampled = sample.len() as u64;
+        let mut bytes = 0;
         // Measure exactly if there is no usable sample: the interval is small, or most of its keys
         // were created or deleted after `at`.
         if sampled < SAMPLE_KEYS / 2 {
@@ -63,7 +64,9 @@ impl Reader<'_> {
         let first = fences.block(interval.start());
         let mut keys_before_start =
             self.count_block_start(&first, Bound::Excluded(&interval.start()[..]))?;
-        let (mut next_block, mut end_rank, mut sample) = (Some(first), 0, Vec::new());
+        let mut next_block = Some(first);
+        let mut end_rank = 0;
+        let mut sample = Vec::new();
         while let (Some(block), Some(&wanted_rank)) = (next_block, sample_ranks.peek()) {
             let mut rank = end_rank;
             end_rank += block.live - core::mem::take(&mut keys_before_start);

@@ -285,7 +285,8 @@ impl ProposalAttempt {
     /// have replaced a configuration change with an empty entry.
     fn may_match(&self, entry: &Entry) -> bool {
         let payload = &self.proposal.payload;
-        let (proposed, committed) = (payload.data(), &*entry.data);
+        let proposed = payload.data();
+        let committed = &*entry.data;
         // An entry usually shares its proposal's buffer, so comparing pointers avoids reading the
         // bytes.
         self.term == entry.term
@@ -343,7 +344,8 @@ mod tests {
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
         let mut attempts = InflightProposals::new(timing);
         for (ticket, command) in (0..).map(Ticket).zip(commands) {
-            let (payload, priority) = (ProposalPayload::Command(command), ProposalPriority::Normal);
+            let payload = ProposalPayload::Command(command);
+            let priority = ProposalPriority::Normal;
             attempts
                 .track(route, QueuedProposal { ticket, payload, priority, required_term: None });
         }

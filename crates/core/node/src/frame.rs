@@ -227,7 +227,8 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<DecodedFram
 /// voters.
 #[must_use]
 pub fn checkpoint_header(id: NodeId, marker: &Marker) -> Bytes {
-    let (term, body) = (Some(marker.position.term), Body::Snapshot { marker: marker.clone() });
+    let term = Some(marker.position.term);
+    let body = Body::Snapshot { marker: marker.clone() };
     encode(&Message { from: id, to: id, term, body }, Intake::Open)
 }
 
@@ -563,7 +564,8 @@ fn proposals_from_wire(wire: Vec<raftpb::Entry>) -> Result<Vec<(EntryKind, Bytes
         return invalid("a forwarded message without proposals");
     }
     let proposal = |entry: raftpb::Entry| {
-        let (kind, data) = (kind_from_wire(&entry)?, entry.data.unwrap_or_default());
+        let kind = kind_from_wire(&entry)?;
+        let data = entry.data.unwrap_or_default();
         match kind {
             // Empty entries are appended only by a leader itself, and are never proposed.
             EntryKind::Normal if data.is_empty() => invalid("an empty command"),

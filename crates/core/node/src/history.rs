@@ -87,7 +87,8 @@ mod tests {
     #[test]
     fn only_positions_incompatible_with_the_committed_entries_conflict() {
         let conflict = |previous: Position, term: u64| {
-            let (kind, index) = (EntryKind::Normal, previous.index.next());
+            let kind = EntryKind::Normal;
+            let index = previous.index.next();
             let entries = vec![Entry { kind, term: Term(term), index, data: Bytes::new() }];
             let body = Body::Append { previous, entries, commit: Index(0) };
             let message = Message { from: NodeId(1), to: NodeId(2), term: Some(Term(9)), body };

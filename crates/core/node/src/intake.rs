@@ -47,7 +47,8 @@ pub(crate) struct LogAdmission {
 
 impl LogAdmission {
     pub(crate) fn open() -> Self {
-        let (intake, budget) = (Intake::Open, LogDiskBudget::unlimited());
+        let intake = Intake::Open;
+        let budget = LogDiskBudget::unlimited();
         Self {
             intake,
             budget,

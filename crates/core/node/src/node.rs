@@ -595,7 +595,8 @@ impl Node {
         if self.trusted_peers.as_ref().is_some_and(|trusted| !trusted.admits(message)) {
             return false;
         }
-        let (leader, committed) = (message.from, self.committed);
+        let leader = message.from;
+        let committed = self.committed;
         let is_current =
             self.properties.has_peer_elections && message.term >= Some(self.leadership.term);
         let stop_effect = if !self.timeline_gate.accepts(frame) {
@@ -670,7 +671,8 @@ impl Node {
     }
 
     fn handle_applied(&mut self, index: Index, changes: Vec<(Index, Verdict)>) {
-        let (mut removed, has_changes) = (false, !changes.is_empty());
+        let mut removed = false;
+        let has_changes = !changes.is_empty();
         let mut changes = changes.into_iter();
         // Apply the changes before reporting the applied index, because consensus may react to that
         // index by campaigning or by leaving a joint configuration.
@@ -873,7 +875,8 @@ impl Node {
         if let Some(failover) = &mut self.failover {
             failover.early_election.observe_sent(self.now, message);
         }
-        let (to, intake) = (message.to, self.admission.intake());
+        let to = message.to;
+        let intake = self.admission.intake();
         let frame = match &self.failover {
             Some(failover) if failover.receiver.can_offer(message.term) => {
                 frame::encode_tagged_offer(message, intake, self.timeline_gate.tag())

@@ -114,7 +114,8 @@ impl SnapshotTracker {
             let Some(peer) = peers.iter().find(|peer| peer.id == *to) else { return false };
             let lag = applied.0.saturating_sub(peer.matched.0);
             if peer.matched >= catch_up.index && lag < catch_up.lag_min {
-                (catch_up.lag_min, catch_up.retain_until) = (lag, now + NO_PROGRESS_MAX);
+                catch_up.lag_min = lag;
+                catch_up.retain_until = now + NO_PROGRESS_MAX;
             }
             catch_up.index = catch_up.index.max(peer.matched);
             now < catch_up.retain_until

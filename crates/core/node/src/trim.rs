@@ -229,7 +229,8 @@ impl LogTrimmer {
         if self.in_progress.is_some() {
             return None;
         }
-        let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
+        let policy = self.policy;
+        let kept_bytes = self.kept_bytes_max();
         let point = self.points.iter().rev().find(|point| {
             point.position.index <= limit
                 && self.applied.is_beyond(point, policy.kept_entries_max, kept_bytes)
@@ -316,7 +317,8 @@ mod tests {
     }
 
     fn peer(matched: u64) -> PeerStatus {
-        let (matched, state) = (Index(matched), consensus::PeerState::Probe);
+        let matched = Index(matched);
+        let state = consensus::PeerState::Probe;
         PeerStatus { id: NodeId(2), matched, next: matched, state, active: false, learner: false }
     }
 
@@ -352,7 +354,9 @@ mod tests {
         let data = bytes::Bytes::from(vec![0; 1 << 20]);
         for index in 1..=100 {
             let kind = if index == change { EntryKind::ConfChange } else { EntryKind::Normal };
-            let (term, index, data) = (Term(1), Index(index), data.clone());
+            let term = Term(1);
+            let index = Index(index);
+            let data = data.clone();
             trim.record_retained(&[Entry { kind, term, index, data }]);
         }
         trim.durable(Index(100));
@@ -370,7 +374,8 @@ mod tests {
     #[test]
     fn a_log_that_retains_thousands_of_steps_is_trimmed() {
         let mut trim = trimmer_with_entries(vec![NodeId(1), NodeId(2)], vec![]);
-        (trim.policy.step_entries, trim.policy.kept_bytes_max) = (5, u64::MAX);
+        trim.policy.step_entries = 5;
+        trim.policy.kept_bytes_max = u64::MAX;
         let members = Arc::clone(&trim.applied.conf_state);
         for index in (101..=10_000).map(Index) {
             trim.record_applied(Position { term: Term(1), index }, 1, &members);
@@ -391,7 +396,8 @@ mod tests {
 
     #[test]
     fn a_member_without_peers_retains_a_smaller_log() {
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         assert_eq!(trimmed_to(vec![one], vec![]), Some(Index(98)));
         assert_eq!(trimmed_to(vec![one], vec![two]), Some(Index(36)));
         assert_eq!(trimmed_to(vec![one, two], vec![]), Some(Index(36)));

@@ -177,7 +177,8 @@ impl<M: StateMachine> Applier<M> {
         pending: &mut VecDeque<StateWork<M::Request>>,
     ) -> Result<Option<order::OrderWork>, E::StopReason> {
         let Some(index) = entries.last().map(|last| last.index) else { return Ok(None) };
-        let (context, mut changes) = (environment.machine_context(), Verdicts::new());
+        let context = environment.machine_context();
+        let mut changes = Verdicts::new();
         let is_single_batch = pending.is_empty() && first_batch(entries).len() == entries.len();
         while let Some(first) = entries.first() {
             // Split off a small batch only if an urgent request could then overtake the remaining

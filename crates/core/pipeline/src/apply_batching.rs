@@ -55,7 +55,9 @@ impl ApplyBatcher {
     /// Records that entries or other work had to be applied immediately. This ends the stream, so
     /// the warm-up starts again.
     pub(crate) fn interrupt(&mut self, now: Time) {
-        (self.streaming_since, self.applied_at, self.is_timer_armed) = (now, now, false);
+        self.streaming_since = now;
+        self.applied_at = now;
+        self.is_timer_armed = false;
     }
 
     /// Records that no entries are pending.

@@ -75,7 +75,8 @@ impl<M: StateMachine> Orderer<M> {
     /// Creates the orderer for a newly created node.
     #[must_use]
     pub fn new(node: Node) -> Self {
-        let (log_work, state_work) = (Vec::new(), Vec::new());
+        let log_work = Vec::new();
+        let state_work = Vec::new();
         Self {
             node: Box::new(node),
             log_work,

@@ -216,7 +216,8 @@ impl<O: Owner> WorkQueue<O> {
     /// Closes the queue and drops the queued work, because a stage has failed and the member must
     /// stop.
     pub fn abort(&mut self) {
-        (self.is_closed, self.is_aborted) = (true, true);
+        self.is_closed = true;
+        self.is_aborted = true;
         self.work.clear();
     }
 }

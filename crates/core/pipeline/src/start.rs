@@ -73,7 +73,8 @@ pub fn reconcile(
 ///
 /// Fails if the log cannot be read.
 pub fn load_retained_entries(node: &mut Node, log: &Opened, applied: Index) -> Result<(), Fault> {
-    let (reader, mut next) = (log.log.reader(), log.marker.position.index.next());
+    let reader = log.log.reader();
+    let mut next = log.marker.position.index.next();
     while next <= applied {
         let entries = reader.read(next, applied, READ_BYTES_MAX).map_err(|error| match error {
             ReadError::Fault(fault) => fault,

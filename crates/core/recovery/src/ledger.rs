@@ -106,7 +106,9 @@ mod tests {
 
     #[test]
     fn a_busy_target_does_not_displace_the_identities_of_another() {
-        let (mut ledger, weekly, busy) = (BackupLedger::default(), 1 << 32, 2 << 32);
+        let mut ledger = BackupLedger::default();
+        let weekly = 1 << 32;
+        let busy = 2 << 32;
         (0..20).for_each(|number| ledger.add_identity(next_identity(Some(weekly), number)));
         (0..2_000).for_each(|number| ledger.add_identity(next_identity(Some(busy), number)));
         let expected = (weekly + 4..weekly + 20).chain(busy + 992..busy + 2_000);

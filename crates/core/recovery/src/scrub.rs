@@ -47,8 +47,8 @@ impl ScrubBudget {
         let Some(left) = self.remaining_bytes.checked_sub(bytes) else { return false };
         // Backups are numbered from 1, so 0 is in no chain, and makes `record_save` start the next
         // cycle.
-        (self.next_backup, self.remaining_bytes) =
-            (if self.next_backup == newest { 0 } else { self.next_backup + 1 }, left);
+        self.next_backup = if self.next_backup == newest { 0 } else { self.next_backup + 1 };
+        self.remaining_bytes = left;
         true
     }
 }
@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn every_backup_is_scrubbed_repeatedly_within_the_budget() {
         let size = |number| if number == 1 { 40 << 20 } else { 100 };
-        let (mut budget, mut reads) = (ScrubBudget::default(), [0; 101]);
+        let mut budget = ScrubBudget::default();
+        let mut reads = [0; 101];
         for newest in 1..=100 {
             budget.set_interval(Duration::from_mins(5));
             let candidates = budget.record_save(1..=newest, size(newest));
@@ -73,7 +74,8 @@ mod tests {
     #[test]
     fn frequent_saves_do_not_scrub_the_full_backup_more_often() {
         let size = |number| if number == 1 { 16 << 20 } else { 12_000 };
-        let (mut budget, mut snapshot_reads) = (ScrubBudget::default(), 0);
+        let mut budget = ScrubBudget::default();
+        let mut snapshot_reads = 0;
         for newest in 1..=600 {
             budget.set_interval(Duration::from_secs(1));
             let candidates = budget.record_save(1..=newest, size(newest));

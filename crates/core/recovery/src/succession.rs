@@ -360,13 +360,15 @@ mod tests {
     use super::*;
 
     fn provenance(url: &str, timeline: &str) -> Provenance {
-        let (timeline, peer_urls) = (timeline.parse().unwrap(), vec![url.into()]);
+        let timeline = timeline.parse().unwrap();
+        let peer_urls = vec![url.into()];
         Provenance { timeline, peer_urls, ..Provenance::default() }
     }
 
     #[test]
     fn backup_attempts_follow_the_decision_table() {
-        let (other_history, elsewhere) = (Refuse(OtherHistory), Refuse(BackupRefusal::Elsewhere));
+        let other_history = Refuse(OtherHistory);
+        let elsewhere = Refuse(BackupRefusal::Elsewhere);
         for (relation, is_foreign, placement, expected) in [
             (Same, false, ClusterPlacement::Elsewhere, [Continue, NewChain, Hold]),
             (Same, true, ClusterPlacement::KnownWriter, [Hold; 3]),
@@ -414,7 +416,9 @@ mod tests {
 
     #[test]
     fn an_identity_identifies_the_writer_to_a_cluster_that_knows_the_target() {
-        let (production, copy, of_other_target) = (ledger(7), ledger(6), ledger(1 << 32));
+        let production = ledger(7);
+        let copy = ledger(6);
+        let of_other_target = ledger(1 << 32);
         let committed = BackupIdentity::Committed(7);
         for (identity, expected) in [
             (None, [false, false, false]),
@@ -431,7 +435,8 @@ mod tests {
 
     #[test]
     fn a_backup_that_the_ledger_does_not_confirm_must_be_comparable() {
-        let (cluster, etcd) = (provenance("here", "a"), Provenance::default());
+        let cluster = provenance("here", "a");
+        let etcd = Provenance::default();
         for (cluster, identity, expected) in [
             (&cluster, None, Continuity::Unknown),
             (&cluster, Some(BackupIdentity::Committed(7)), Continuity::Unknown),
@@ -446,9 +451,10 @@ mod tests {
 
     #[test]
     fn a_restore_or_restart_is_not_a_second_writer() {
-        let [original, moved] = [provenance("here", "a"), provenance("there", "a")];
-        let [restored, restored_again] =
-            [provenance("there", "b,a@5+0"), provenance("here", "c,a@4+0")];
+        let original = provenance("here", "a");
+        let moved = provenance("there", "a");
+        let restored = provenance("there", "b,a@5+0");
+        let restored_again = provenance("here", "c,a@4+0");
         let [first, second, third] =
             ["1", "2", "3"].map(|run| Provenance { run: run.into(), ..original.clone() });
         for (tips, expected) in [

@@ -101,7 +101,8 @@ impl TimeSample {
     /// Decodes the sample after this one. After a clock jump, the time is absolute instead of a
     /// delta.
     fn decode_next(self, bytes: &mut &[u8]) -> Option<Self> {
-        let (time, revision_delta) = (decode_varint(bytes).ok()?, decode_varint(bytes).ok()?);
+        let time = decode_varint(bytes).ok()?;
+        let revision_delta = decode_varint(bytes).ok()?;
         let follows_jump = time & 1 == 1;
         let second = if follows_jump { 0 } else { self.second }.checked_add_unsigned(time >> 1)?;
         let next = Self {
@@ -191,7 +192,9 @@ impl TimeMap {
     ///
     /// Fails if the map does not have exactly one revision for that time.
     pub fn revision_at(&self, second: i64) -> Result<i64, AmbiguousTime> {
-        let (mut nearest, mut around_jump, mut matches) = (Vec::new(), Vec::new(), 0);
+        let mut nearest = Vec::new();
+        let mut around_jump = Vec::new();
+        let mut matches = 0;
         // Find each pair of consecutive samples that encloses `second`. There can be several if the
         // clock was set back. If a pair spans a gap, both of its revisions are candidates.
         for (before, after) in self.samples().zip(self.samples().skip(1)) {
@@ -305,7 +308,8 @@ impl RevisionTimes {
     #[must_use]
     pub fn second_of(&self, revision: i64) -> Option<i64> {
         let index = self.0.partition_point(|sample| sample.revision < revision);
-        let (before, after) = (self.0.get(index.checked_sub(1)?)?, self.0.get(index)?);
+        let before = self.0.get(index.checked_sub(1)?)?;
+        let after = self.0.get(index)?;
         (!after.follows_jump && after.second - before.second <= TOLERANCE_S)
             .then_some(before.second)
     }

@@ -147,7 +147,8 @@ impl Scheduler {
     /// Records client activity without a latency sample.
     pub fn record_activity(&mut self, now: Time) {
         if !is_within(self.last_request_at, now, IDLE_AFTER) {
-            (self.backoff, self.good_windows) = (0, 0);
+            self.backoff = 0;
+            self.good_windows = 0;
         }
         self.last_request_at = Some(now);
         // The window also ends if the clock has jumped backwards.
@@ -215,9 +216,11 @@ impl Scheduler {
         }
         self.good_windows += 1;
         if is_slowed {
-            (self.backoff, self.good_windows) = (BACKOFF_MAX.min(self.backoff + 1), 0);
+            self.backoff = BACKOFF_MAX.min(self.backoff + 1);
+            self.good_windows = 0;
         } else if self.good_windows == GOOD_WINDOWS {
-            (self.backoff, self.good_windows) = (self.backoff.saturating_sub(1), 0);
+            self.backoff = self.backoff.saturating_sub(1);
+            self.good_windows = 0;
         }
     }
 }

@@ -67,7 +67,8 @@ impl TimeSlicer {
         if !turn.rest.is_zero() {
             pacer.rest(turn.rest);
         }
-        (self.started_at, self.slice_length) = (Some(pacer.now()), turn.stretch);
+        self.started_at = Some(pacer.now());
+        self.slice_length = turn.stretch;
         Some(turn)
     }
 }
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_thread_pauses_after_each_time_slice() {
-        let (pacer, mut slicer) = (HalfTimePacer(AtomicU64::new(0)), TimeSlicer::default());
+        let pacer = HalfTimePacer(AtomicU64::new(0));
+        let mut slicer = TimeSlicer::default();
         let mut slices = 0;
         for _ in 0..=100 {
             let turn = slicer.account(&pacer, CLOCK_CHECK_BYTES, || Priority::Background);

@@ -129,7 +129,8 @@ fn check_duplicates(ops: &[RequestOp]) -> Result<BranchWrites<'_>, InvalidReques
         let Some(Request::RequestTxn(txn)) = &op.request else {
             continue;
         };
-        let (success, failure) = (check_duplicates(&txn.success)?, check_duplicates(&txn.failure)?);
+        let success = check_duplicates(&txn.success)?;
+        let failure = check_duplicates(&txn.failure)?;
         for key in &success.puts {
             writes.put(key)?;
         }
@@ -178,12 +179,14 @@ impl<'a> DeletedKeys<'a> {
         if range_end <= start {
             return;
         }
-        let (mut start, mut end) = (start, range_end);
+        let mut start = start;
+        let mut end = range_end;
         // Absorb every range that overlaps or touches the new one.
         while let Some((&from, &to)) = self.ranges.range(..=end).next_back()
             && to >= start
         {
-            (start, end) = (start.min(from), end.max(to));
+            start = start.min(from);
+            end = end.max(to);
             self.ranges.remove(from);
         }
         self.ranges.insert(start, end);

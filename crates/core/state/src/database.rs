@@ -200,8 +200,8 @@ impl BucketSource {
             if result.is_ok() { Step::Next } else { Step::Stop }
         };
         let scan = |table, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step| {
-            let (view, unbounded) =
-                (published.snapshot.view(), (Bound::Unbounded, Bound::Unbounded));
+            let view = published.snapshot.view();
+            let unbounded = (Bound::Unbounded, Bound::Unbounded);
             view.scan(table, unbounded, Direction::Ascending, Projection::Records, visit)
         };
         match self {

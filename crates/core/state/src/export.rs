@@ -25,7 +25,7 @@ pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
         };
         let mut index = sorted_len;
         while index > 0 && tables[index - 1].id > tables[index].id {
-            (tables[index - 1], tables[index]) = (tables[index], tables[index - 1]);
+            tables.swap(index - 1, index);
             index -= 1;
         }
         sorted_len += 1;
@@ -96,7 +96,8 @@ impl Records for StateExport {
                 self.read_ahead(*table)?;
             }
             if self.buffer.is_empty() {
-                (self.tables, self.last_key) = (rest, None);
+                self.tables = rest;
+                self.last_key = None;
             }
         }
         Ok(self.buffer.pop_front())

@@ -48,7 +48,8 @@ pub fn range(
 /// Fails if the storage engine does. The inner error means that the caller lacks permission for a
 /// comparison or an operation.
 pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> PermissionResult {
-    let (view, mut writers) = (published.snapshot.view(), LeaseWriterCache::default());
+    let view = published.snapshot.view();
+    let mut writers = LeaseWriterCache::default();
     into_permission_result(
         PermissionChecker::new(&published.auth, caller, &**view, &mut writers).check_txn(request),
     )
@@ -66,8 +67,9 @@ pub fn lease(
     access: Access,
     id: LeaseId,
 ) -> Result<Result<LeasePermit, Refusal>, Fault> {
-    let (auth, view, mut writers) =
-        (&published.auth, published.snapshot.view(), LeaseWriterCache::default());
+    let auth = &published.auth;
+    let view = published.snapshot.view();
+    let mut writers = LeaseWriterCache::default();
     let result = into_permission_result(
         PermissionChecker::new(auth, caller, &**view, &mut writers).check_lease(access, id),
     )?;
@@ -285,7 +287,8 @@ impl<'a> PermissionChecker<'a> {
         if id == LeaseId::NONE {
             return Ok(());
         }
-        let (user, revision) = (self.caller.user, self.auth.revision());
+        let user = self.caller.user;
+        let revision = self.auth.revision();
         let mut writers = self.writers.borrow_mut();
         let LeaseWriterCache(writers) = &mut **writers;
         let is_cached_caller =

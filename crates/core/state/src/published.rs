@@ -68,7 +68,9 @@ pub struct Published {
 impl Published {
     /// Returns whether the first change in `revision` deletes a key that was attached to `lease`.
     pub fn deletes_leased_key(&self, revision: Revision, lease: LeaseId) -> Result<bool, Fault> {
-        let (reader, first, mut key) = (self.snapshot.reader(), RevisionKey::first(revision), None);
+        let reader = self.snapshot.reader();
+        let first = RevisionKey::first(revision);
+        let mut key = None;
         self.snapshot.each_change(first..=first, &mut |change| {
             key = Some(change.key().to_vec());
             Step::Stop

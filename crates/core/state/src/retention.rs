@@ -130,11 +130,13 @@ impl AutoCompactor {
         let mut last_compaction_at = self.last_compaction_at?;
         if let Some((proposed_at, target)) = self.in_flight {
             if compacted >= target {
-                (last_compaction_at, self.last_compacted) = (proposed_at, target);
+                last_compaction_at = proposed_at;
+                self.last_compacted = target;
             } else if now.since(proposed_at) < self.retry_after {
                 return None;
             }
-            (self.last_compaction_at, self.in_flight) = (Some(last_compaction_at), None);
+            self.last_compaction_at = Some(last_compaction_at);
+            self.in_flight = None;
         }
         let target = match self.retention {
             Retention::Period(_) if now.since(last_compaction_at) < self.min_gap => return None,

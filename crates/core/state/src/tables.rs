@@ -151,7 +151,8 @@ pub(crate) fn read_floor(view: &dyn View) -> Result<Option<Position>, Fault> {
 
 fn decode_position(bytes: &[u8]) -> Option<Position> {
     let [term, index, ..] = bytes.as_chunks::<8>().0 else { return None };
-    let (term, index) = (u64::from_be_bytes(*term), u64::from_be_bytes(*index));
+    let term = u64::from_be_bytes(*term);
+    let index = u64::from_be_bytes(*index);
     Some(Position { term: Term(term), index: Index(index) })
 }
 
@@ -213,7 +214,8 @@ pub(crate) fn for_each_attached_key(
     first: &[u8],
     visit: &mut dyn FnMut(&[u8]) -> Step,
 ) -> Result<(), Fault> {
-    let (start, end) = (attachment_key(id, first), attachments_end(id));
+    let start = attachment_key(id, first);
+    let end = attachments_end(id);
     let bounds =
         (Bound::Included(&start[..]), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
     let view = mvcc::Unfolded(view);

@@ -47,7 +47,8 @@ impl Digest {
             file: "the keyspace".into(),
             what: format!("its newest revision cannot be read: {refusal}"),
         })?;
-        let (revision, mut served) = (state.snapshot.revision(), 0);
+        let revision = state.snapshot.revision();
+        let mut served = 0;
         let walk = Walk {
             order: Direction::Ascending,
             projection: Projection::Records,
@@ -57,7 +58,8 @@ impl Digest {
             served = crc32c::crc32c_append(served, record.bytes());
             ControlFlow::Continue(())
         })?;
-        let (term, index) = (state.applied.term.0, state.applied.index.0);
+        let term = state.applied.term.0;
+        let index = state.applied.index.0;
         Ok(Self { term, index, revision: revision.0, stored, served })
     }
 }

@@ -39,7 +39,9 @@ pub(crate) struct TaskIo {
 impl TaskIo {
     pub(crate) fn new(now: Time, node: NodeId, seed: u64) -> Self {
         let (effects, local_requests) = Default::default();
-        let (finished_task, deadline, awaited_index) = (None, None, None);
+        let finished_task = None;
+        let deadline = None;
+        let awaited_index = None;
         Self {
             node,
             now,

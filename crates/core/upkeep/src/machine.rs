@@ -233,11 +233,13 @@ impl Upkeep {
     /// deadline and the index that they are waiting for.
     fn advance(&mut self) -> Option<()> {
         // Requests are served first, because a request can start work that the jobs continue.
-        (self.io.deadline, self.io.awaited_index) = (None, None);
+        self.io.deadline = None;
+        self.io.awaited_index = None;
         self.serve_requests();
         self.complete_verification();
         self.facts.is_under_repair = self.repair.outcome().is_none();
-        let (io, facts) = (&mut self.io, &self.facts);
+        let io = &mut self.io;
+        let facts = &self.facts;
         (self.repair.advance(io, facts))
             .or_else(|| self.repair_requests.advance(io, facts))
             .or_else(|| self.retained_states.advance(io))
@@ -361,7 +363,9 @@ impl Upkeep {
         action: RepairAction,
         step: RepairStep,
     ) -> Option<Result<PeerResponse, RepairError>> {
-        let (io, facts, retained) = (&mut self.io, &self.facts, &mut self.retained_states);
+        let io = &mut self.io;
+        let facts = &self.facts;
+        let retained = &mut self.retained_states;
         Some(match action {
             RepairAction::Begin | RepairAction::ListVoters | RepairAction::Prepare
                 if !facts.policy().allows_repairs =>

@@ -57,7 +57,8 @@ impl RepairMark {
 
 /// Builds an alarm command for a member's CORRUPT alarm.
 pub(crate) fn corrupt_alarm(action: AlarmAction, member: NodeId) -> Command {
-    let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
+    let action = action.into();
+    let alarm = AlarmType::Corrupt.into();
     let alarm = Some(AlarmRequest { action, member_id: member.0, alarm });
     Command { alarm, ..Command::default() }
 }

@@ -139,7 +139,8 @@ impl MigrationRequest {
     ) -> Option<Result<PhaseResult, TaskError>> {
         use MigrationPhase::*;
         let done = PhaseResult::End(PeerResponse::Done(()));
-        let (transition, digest) = (&self.transition, facts.auth_digest);
+        let transition = &self.transition;
+        let digest = facts.auth_digest;
         let reopens = matches!(transition, ClusterTransition::Reopen(_));
         Some(match &mut self.phase {
             Linearizing(task) => io
@@ -237,7 +238,8 @@ impl StatusPoll {
             if io.now >= self.deadline || !statuses(&responses).any(|peer| lags(&peer)) {
                 return Some(responses);
             }
-            (self.broadcast, self.next_poll_at) = (None, io.now + POLL_INTERVAL);
+            self.broadcast = None;
+            self.next_poll_at = io.now + POLL_INTERVAL;
         }
     }
 }
@@ -418,7 +420,8 @@ mod tests {
         let members = Members::default();
         let transitions = [ClusterTransition::Finish, ClusterTransition::Reopen(VERSION)];
         for command in transitions.map(|transition| transition.command(&members)) {
-            let (kind, data) = (EntryKind::Normal, state::encode(&command));
+            let kind = EntryKind::Normal;
+            let data = state::encode(&command);
             assert_eq!(RepairMark::of(&Entry { kind, term: Term(1), index: Index(1), data }), None);
         }
     }

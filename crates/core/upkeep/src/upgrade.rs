@@ -107,7 +107,8 @@ impl UpgradeRequest {
                 }
                 UpgradePhase::QueryingReleases(levels, broadcast) => {
                     let mut status = build_status(facts, levels, &broadcast.wait(io)?);
-                    let (target, current) = (facts.config.supported.level, facts.state.level);
+                    let target = facts.config.supported.level;
+                    let current = facts.state.level;
                     let should_raise = self.action == UpgradeAction::Finish && target > current;
                     let version = facts.state.cluster_version;
                     let Some(version) =
@@ -116,7 +117,8 @@ impl UpgradeRequest {
                         return Some(Ok(status));
                     };
                     // Report the status as it will be once the command is applied.
-                    (status.level, status.waiting) = (target.0.into(), Vec::new());
+                    status.level = target.0.into();
+                    status.waiting = Vec::new();
                     // From this level on, the cluster needs a timeline ID, which identifies its
                     // history.
                     let id = (target >= Level::TIMELINES).then(|| TimelineId(io.next_id()));
@@ -143,11 +145,13 @@ fn build_status(
     levels: &PeerResponses,
     releases: &PeerResponses,
 ) -> StatusResponse {
-    let (mut status, own_level) = (StatusResponse::default(), facts.config.supported.level);
+    let mut status = StatusResponse::default();
+    let own_level = facts.config.supported.level;
     status.level = facts.state.level.0.into();
     for (id, member) in &facts.state.members.current {
         let mut member_release = MemberRelease::default();
-        (member_release.id, member_release.name) = (id.0, member.name.clone());
+        member_release.id = id.0;
+        member_release.name = member.name.clone();
         let peer_level = reported_level(levels, *id);
         member_release.known_level = peer_level.map_or(0, |level| level.0.into());
         if let Some(Ok(PeerResponse::Release(release))) = releases.get(id) {
@@ -174,7 +178,8 @@ fn build_status(
 /// Returns the reason why a member blocks the upgrade, if it does. `peer_level` is the highest
 /// level that the member supports, or `None` if it did not respond.
 fn upgrade_blocker(facts: &UpkeepFacts, id: NodeId, peer_level: Option<Level>) -> Option<String> {
-    let (member, own_level) = (facts.describe(id), facts.config.supported.level);
+    let member = facts.describe(id);
+    let own_level = facts.config.supported.level;
     match peer_level {
         None => Some(format!("{member} does not answer: start it, or check its network")),
         Some(peer_level) if peer_level < own_level => {

@@ -300,7 +300,8 @@ impl VersionMonitor {
         target: CommonVersion,
         wants_timeline: bool,
     ) -> MonitorPhase {
-        let (previous, to) = (facts.state.cluster_version, short_version(target.version));
+        let previous = facts.state.cluster_version;
+        let to = short_version(target.version);
         let new_version = Some(target.version).filter(|version| Some(*version) != previous);
         match previous.map(short_version) {
             None => {

@@ -164,7 +164,8 @@ pub(crate) fn scanned_node(key: &[u8], record: &[u8]) -> Result<Node, Fault> {
 
 /// Returns whether any node exists under `path`.
 pub(crate) fn has_children(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
-    let (prefix, mut found) = (children_prefix(path), false);
+    let prefix = children_prefix(path);
+    let mut found = false;
     scan(view, &prefix, &prefix, &mut |_, _| {
         found = true;
         Ok(Step::Stop)
@@ -197,7 +198,8 @@ pub(crate) fn scan(
     first: &[u8],
     visit: RecordCallback<'_>,
 ) -> Result<(), Fault> {
-    let (end, mut fault) = (after_prefix(prefix), None);
+    let end = after_prefix(prefix);
+    let mut fault = None;
     let bounds = (Bound::Included(first), Bound::Excluded(&end[..]));
     Unfolded(view).scan(
         TABLE,

@@ -45,9 +45,11 @@ impl WatchCursor {
     /// Fails with a `Fault` (a disk or data error) if the storage engine cannot be read. The inner
     /// error means that the history has dropped events that the watch had not examined.
     pub fn poll(&mut self, store: &Store<'_>) -> Result<Result<Option<Event>, Rejection>, Fault> {
-        let (index, cleared) = (store.header.index, store.header.cleared_through);
+        let index = store.header.index;
+        let cleared = store.header.cleared_through;
         if self.next <= cleared {
-            let (oldest, requested) = (cleared + 1, self.next);
+            let oldest = cleared + 1;
+            let requested = self.next;
             let cause = format!("the requested history has been cleared [{oldest}/{requested}]");
             return Ok(Err(Rejection::new(Code::HistoryCleared, cause.as_bytes(), index)));
         }
@@ -65,7 +67,8 @@ impl WatchCursor {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let (watched, node) = (&self.path.0[..], &event.node);
+        let watched = &self.path.0[..];
+        let node = &event.node;
         if event.is_refresh {
             return false;
         }

@@ -205,7 +205,8 @@ impl StoreWriter<'_> {
         path: &Path,
         lookup: PathLookup,
     ) -> Result<NodeChange, WriteAbort> {
-        let (replaces, index) = (request.action() == Action::Set, self.header.index + 1);
+        let replaces = request.action() == Action::Set;
+        let index = self.header.index + 1;
         let keeps_value = replaces && request.is_refresh;
         let (old_node, first_missing) = match lookup {
             PathLookup::Missing(missing_path) if !keeps_value => (None, Some(missing_path)),
@@ -315,7 +316,8 @@ impl StoreWriter<'_> {
             let old_node =
                 old_node.ok_or_else(|| table::corrupt_record("an expiry has no node"))?;
             from = table::expiry_key(&old_node);
-            let ((node, previous), action) = (self.remove(old_node), Action::Expire.into());
+            let (node, previous) = self.remove(old_node);
+            let action = Action::Expire.into();
             self.record_event(&Event { action, node, previous, is_refresh: false })?;
         }
         Ok(false)
@@ -328,7 +330,9 @@ impl StoreWriter<'_> {
             return Ok(true);
         }
         let prefix = table::children_prefix(&self.header.removing_directory);
-        let (mut nodes, mut bytes, mut is_complete) = (Vec::new(), self.memory_bytes, true);
+        let mut nodes = Vec::new();
+        let mut bytes = self.memory_bytes;
+        let mut is_complete = true;
         table::scan(&*self.tables, &prefix, &prefix, &mut |key, record| {
             if bytes >= bytes_max && !nodes.is_empty() {
                 is_complete = false;

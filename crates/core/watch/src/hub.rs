@@ -122,7 +122,8 @@ impl Hub {
     pub fn reset(&mut self, revision: Revision, compacted: Revision) {
         // Clients recognize a compaction by a `compact_revision` above 0. Raising it to 1 hides no
         // event.
-        (self.revision, self.compacted) = (revision, compacted.max(Revision(1)));
+        self.revision = revision;
+        self.compacted = compacted.max(Revision(1));
         self.ring.clear();
         self.pinned = PinnedSnapshots::default();
         let active = self
@@ -205,9 +206,11 @@ impl Hub {
     /// Runs one catch-up step for the watchers that are behind. Returns `false` if none of them can
     /// make progress at the moment. A step is bounded, so it can run between two writes.
     pub fn catch_up(&mut self) -> bool {
-        let (served, stepped) = (self.serve_scan_result(), self.step_lagging_watcher());
+        let served = self.serve_scan_result();
+        let stepped = self.step_lagging_watcher();
         self.pinned.release_unused();
-        let (watchers, bytes_max) = (&self.watchers, self.queued.step_bytes_max());
+        let watchers = &self.watchers;
+        let bytes_max = self.queued.step_bytes_max();
         let read = self
             .scans
             .start_read(self.revision, bytes_max, |request| waiting_watcher(watchers, request));
@@ -476,8 +479,8 @@ impl Hub {
             } else if self.is_compacted_for(key, next) {
                 self.end_compacted(key);
             } else if self.ring.covers(next) {
-                let (changes, bytes_max) =
-                    (self.ring.changes_from(next), self.queued.step_bytes_max());
+                let changes = self.ring.changes_from(next);
+                let bytes_max = self.queued.step_bytes_max();
                 let (events, stopped_at) = self.watchers[&key].select_step(changes, bytes_max);
                 self.deliver_and_advance(key, events, stopped_at.unwrap_or(self.revision));
             } else {
@@ -616,7 +619,8 @@ impl Hub {
         // Live watchers have received everything up to the revision that the store had before the
         // snapshot.
         let next = self.revision.next();
-        (self.revision, self.compacted) = (revision, self.compacted.max(compacted));
+        self.revision = revision;
+        self.compacted = self.compacted.max(compacted);
         self.ring.clear();
         self.pinned = PinnedSnapshots::default();
         let missed = self.watchers.iter().filter_map(|(key, watcher)| match watcher.phase {

@@ -185,7 +185,8 @@ mod tests {
 
     #[test]
     fn lookups_match_a_model_while_ranges_are_added_and_removed() {
-        let (mut random, mut index) = (Rng::with_seed(1), WatcherIndex::default());
+        let mut random = Rng::with_seed(1);
+        let mut index = WatcherIndex::default();
         let mut model = BTreeMap::new();
         for _ in 0..5_000 {
             let watcher = (StreamId(0), WatchId(random.i64(0..60)));
@@ -206,7 +207,8 @@ mod tests {
 
     #[test]
     fn adding_a_range_does_not_rebuild_a_large_tree() {
-        let (mut index, watcher) = (WatcherIndex::default(), (StreamId(0), WatchId(0)));
+        let mut index = WatcherIndex::default();
+        let watcher = (StreamId(0), WatchId(0));
         for start in 0..1_001 {
             index.insert(&between(start, start + 1), watcher);
             if start >= 999 {

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn the_ring_keeps_the_newest_revisions_that_fit() {
-        let (key, encoded) = (Bytes::new(), Bytes::from_static(&[0; 500]));
+        let key = Bytes::new();
+        let encoded = Bytes::from_static(&[0; 500]);
         let event =
             Event { key, kind: EventKind::Put, create: true, encoded, previous: Previous::None };
         let revision_bytes = 128 + 2 * event.memory();

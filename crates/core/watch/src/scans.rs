@@ -112,12 +112,13 @@ impl SharedScans {
             self.promote_next_stream(&|request| find_watcher(request).is_some());
         }
         self.is_rotating = !self.is_rotating;
-        let (from, batch_len) =
-            (self.queue.front()?.next, self.queue.len().min(WATCHERS_PER_READ_MAX));
+        let from = self.queue.front()?.next;
+        let batch_len = self.queue.len().min(WATCHERS_PER_READ_MAX);
         let requests = self.queue.iter().take(batch_len).filter(|request| request.next >= from);
         let wanted = requests.filter_map(|request| {
             let watcher = find_watcher(request)?;
-            let (interval, filters) = (watcher.interval.clone(), watcher.filters);
+            let interval = watcher.interval.clone();
+            let filters = watcher.filters;
             Some(WantedChanges { token: request.token, from: request.next, interval, filters })
         });
         let mut wanted: Vec<_> = wanted.collect();
@@ -206,8 +207,8 @@ impl ReadRequest {
         if self.from < snapshot.compacted() {
             return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
         }
-        let (mut started, mut not_started) =
-            (WatcherIndex::default(), self.wanted.iter().peekable());
+        let mut started = WatcherIndex::default();
+        let mut not_started = self.wanted.iter().peekable();
         let wants = &mut |revision: Revision, key: &[u8]| {
             while let Some(wanted) = not_started.next_if(|wanted| wanted.from <= revision) {
                 // Use a dummy watcher: it only matters whether any watcher needs the key.
@@ -235,7 +236,8 @@ impl ReadRequest {
     /// Finds the positions of each watcher's events in the first revision, without buffering the
     /// events.
     fn spans(&self, snapshot: &Snapshot) -> Result<BTreeMap<u64, EventSpan>, Fault> {
-        let (mut index, mut filters) = (WatcherIndex::default(), BTreeMap::new());
+        let mut index = WatcherIndex::default();
+        let mut filters = BTreeMap::new();
         for wanted in self.wanted.iter().take_while(|wanted| wanted.from == self.from) {
             // The index stores watcher keys, so pass the token as the stream ID.
             index.insert(&wanted.interval, (StreamId(wanted.token), WatchId(0)));
@@ -252,7 +254,8 @@ impl ReadRequest {
                         last: sub_revision,
                         count: 0,
                     });
-                    (span.last, span.count) = (sub_revision, span.count + 1);
+                    span.last = sub_revision;
+                    span.count += 1;
                 }
             });
             Step::Next

@@ -115,7 +115,8 @@ impl StoredEvents {
         source: &Snapshot,
         position: usize,
     ) -> impl Iterator<Item = Result<(usize, Event), Fault>> {
-        let (mut batch, mut next) = (VecDeque::new(), position.max(self.span.first as usize));
+        let mut batch = VecDeque::new();
+        let mut next = position.max(self.span.first as usize);
         iter::from_fn(move || {
             if batch.is_empty() && self.reaches(next) {
                 match self.read_batch(source, next) {
@@ -134,7 +135,8 @@ impl StoredEvents {
     ) -> Result<VecDeque<(usize, Event)>, Fault> {
         let revision_key = |sub| RevisionKey { main: self.revision, sub };
         let first = u32::try_from(position).expect("a position within the span must fit in u32");
-        let (mut batch, mut bytes) = (VecDeque::new(), 0);
+        let mut batch = VecDeque::new();
+        let mut bytes = 0;
         source.each_change(revision_key(first)..=revision_key(self.span.last), &mut |change| {
             if self.interval.contains(change.key()) && self.filters.allows(change.kind()) {
                 let event = change.event();
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn pinned_snapshots_are_limited_in_number_and_in_time() {
-        let (snapshot, mut pinned) = (large_revision().0, PinnedSnapshots::default());
+        let snapshot = large_revision().0;
+        let mut pinned = PinnedSnapshots::default();
         let times = [1, 2, 3].map(|seconds| Time(Duration::from_secs(seconds)));
         let pins = times.map(|now| pinned.pin(now, snapshot.clone()));
         assert_eq!(pins.each_ref().map(Weak::strong_count), [0, 1, 1]);

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn memory_pressure_shrinks_queues_and_responses_to_a_minimum() {
-        let (limit, minimum) = (8 << 20, 32 << 10);
+        let limit = 8 << 20;
+        let minimum = 32 << 10;
         let queued = |total| QueuedBytes { total, limit };
         let has_room = |(bytes, total)| with_queue(1, bytes).has_room_for_events(queued(total));
         let cases = [(minimum, limit - 1), (minimum - 1, limit), (minimum, limit)];

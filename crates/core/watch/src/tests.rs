@@ -38,7 +38,8 @@ struct World {
 }
 
 fn event(key: &str, kind: EventKind) -> mvcc::Event {
-    let (key, encoded) = (Bytes::from(String::from(key)), Bytes::from(format!("{kind:?} {key}")));
+    let encoded = Bytes::from(format!("{kind:?} {key}"));
+    let key = Bytes::from(String::from(key));
     mvcc::Event { key, kind, create: false, encoded, previous: Previous::None }
 }
 
@@ -135,7 +136,8 @@ impl World {
     /// weak reference that stays alive while the hub pins the revision's snapshot.
     fn apply_large_delete(&mut self) -> Weak<mvcc::Store> {
         let revision = Revision(2 + i64::try_from(self.history.len()).unwrap());
-        let (lowest, highest) = ("b".into(), "d".into());
+        let lowest = "b".into();
+        let highest = "d".into();
         let events = ["b", "c", "d"].map(|key| event(key, Delete)).into();
         self.history.push(Arc::new(Changes { revision, events }));
         let view = MemBackend::open(&MemDisk::new()).unwrap().view();
@@ -590,7 +592,8 @@ fn random_watchers_receive_exactly_their_history() {
         for _ in 0..400 {
             match random.usize(..10) {
                 0 => {
-                    let (start, end) = (key(&mut random), key(&mut random));
+                    let start = key(&mut random);
+                    let end = key(&mut random);
                     let range_end = ["", "\0", end][random.usize(..3)];
                     let from = random.usize(..world.history.len() + 8) as i64;
                     let create = create(start, range_end, from);
@@ -754,7 +757,8 @@ fn a_read_from_before_a_reset_does_not_compact_the_new_history() {
 
 #[test]
 fn streams_catch_up_round_robin() {
-    let (mut world, other) = (World::new(), StreamId(8));
+    let mut world = World::new();
+    let other = StreamId(8);
     world.put("a");
     for _ in 0..50 {
         world.create(create("a", "", 2));
@@ -769,7 +773,8 @@ fn streams_catch_up_round_robin() {
 
 #[test]
 fn engine_reads_rotate_among_streams() {
-    let (mut world, other) = (World::with_ring(0), StreamId(8));
+    let mut world = World::with_ring(0);
+    let other = StreamId(8);
     world.put_each(repeat_n("a", 60));
     // A read cannot serve a watcher with an earlier start revision, so each of these needs its own
     // read.

@@ -102,7 +102,9 @@ impl WatcherState {
         revisions: impl Iterator<Item = &'a Arc<Changes>>,
         bytes_max: usize,
     ) -> (Vec<RevisionEvents>, Option<Revision>) {
-        let (mut events, mut bytes, mut examined) = (Vec::new(), 0, 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut examined = 0;
         for changes in revisions {
             let is_full = events.len() == CATCH_UP_REVISIONS_MAX || bytes >= bytes_max;
             if is_full || examined >= STEP_EVENTS_MAX {
@@ -129,7 +131,8 @@ impl WatcherState {
 
     /// Creates a reference to the watcher's events in a large revision, which stay in the engine.
     pub(crate) fn stored_events(&self, revision: Revision, span: EventSpan) -> StoredEvents {
-        let (interval, filters) = (self.interval.clone(), self.filters);
+        let interval = self.interval.clone();
+        let filters = self.filters;
         let pinned = self.pinned_snapshot_with(revision).unwrap_or_default();
         StoredEvents { revision, span, interval, filters, pinned }
     }

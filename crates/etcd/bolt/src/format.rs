@@ -146,7 +146,8 @@ impl MetaPage {
             });
         }
         if bytes.len() < Self::BYTES {
-            let (length, expected) = (bytes.len() as u64, Self::BYTES as u64);
+            let length = bytes.len() as u64;
+            let expected = Self::BYTES as u64;
             return Err(ReadProblem::Truncated { page, length, expected });
         }
         let version = fields.get_u32_le();

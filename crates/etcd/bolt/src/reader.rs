@@ -230,7 +230,8 @@ struct PageUsage<'a> {
 impl PageUsage<'_> {
     /// Marks a page as seen. Fails if it was seen before.
     fn mark(&mut self, page: u64) -> Result<(), Error> {
-        let (index, bit) = ((page / 8) as usize, 1 << (page % 8));
+        let index = (page / 8) as usize;
+        let bit = 1 << (page % 8);
         self.bits.resize(self.bits.len().max(index + 1), 0);
         if self.bits[index] & bit != 0 {
             return Err(self.pages.damaged(page, "it is used twice, or is both used and free"));

@@ -98,7 +98,8 @@ fn random_buckets_are_read_as_they_were_written() {
         let rng = &mut Rng::with_seed(seed);
         let mut model = Model::new();
         for _ in 0..seed {
-            let (count, bits) = (rng.choice([0, 1, 5, 100]).unwrap(), rng.u32(..=15));
+            let count = rng.choice([0, 1, 5, 100]).unwrap();
+            let bits = rng.u32(..=15);
             let records = (0..count).map(|_| (bytes(rng, 1, bits), bytes(rng, 0, bits))).collect();
             model.insert(bytes(rng, 1, 12), records);
         }
@@ -108,7 +109,8 @@ fn random_buckets_are_read_as_they_were_written() {
 
 #[test]
 fn write_file_produces_the_same_bytes_as_the_streaming_writer() {
-    let (model, file) = (uniform(500, 8, 100), file(&[1; 100 * PAGE]));
+    let model = uniform(500, 8, 100);
+    let file = file(&[1; 100 * PAGE]);
     let head = write_file(file.as_file(), |writer| fill(&model, writer)).unwrap();
     assert!(fs::read(file.path()).unwrap() == image(&model));
     let reader = BoltReader::open(file.path()).unwrap();
@@ -197,7 +199,8 @@ fn two_transactions(page_bytes: u32, model: &Model, free: u64) -> Vec<u8> {
     let meta = |transaction, root, freelist| {
         MetaPage { page_bytes, root, freelist, pages: 5, transaction }.encode()
     };
-    let (mut empty, mut list) = (Vec::new(), Vec::new());
+    let mut empty = Vec::new();
+    let mut list = Vec::new();
     PageHeader { page: 3, kind: LEAF, count: 0, overflow: 0 }.encode(&mut empty);
     PageHeader { page: 4, kind: FREELIST, count: 1, overflow: 0 }.encode(&mut list);
     list.extend(free.to_le_bytes());
@@ -224,7 +227,8 @@ fn fuzzed_files_are_rejected_or_consistent() {
     let mut deep = uniform(30, 900, 600);
     deep.insert("inline".into(), [("a".into(), "b".into())].into());
     for good in [image(&deep), two_transactions(4096, &uniform(3, 2, 2), 3)] {
-        let (file, nodes) = (file(&good), headers(&good));
+        let file = file(&good);
+        let nodes = headers(&good);
         let mut rejected = 0;
         for seed in 0..4000 {
             let mut rng = Rng::with_seed(seed);

@@ -232,7 +232,8 @@ struct NodeBuilder {
 
 impl NodeBuilder {
     fn push(&mut self, element: PageElement, key: &[u8], value: &[u8]) {
-        let (key_bytes, value_bytes) = (key.len() as u32, value.len() as u32);
+        let key_bytes = key.len() as u32;
+        let value_bytes = value.len() as u32;
         self.elements.push(PageElement { key_bytes, value_bytes, ..element });
         self.data.extend_from_slice(key);
         self.data.reserve(value.len());
@@ -265,7 +266,8 @@ impl NodeBuilder {
     fn encode(&self, page: u64, kind: u16, out: &mut impl Write) -> io::Result<()> {
         let mut position = PageElement::offset(self.elements.len());
         let mut table = Vec::with_capacity(position);
-        let (count, overflow) = (self.elements.len() as u16, self.pages() as u32 - 1);
+        let count = self.elements.len() as u16;
+        let overflow = self.pages() as u32 - 1;
         PageHeader { page, kind, count, overflow }.encode(&mut table);
         for element in &self.elements {
             let key_offset = (position - table.len()) as u32;
@@ -285,7 +287,8 @@ fn check_key(label: &str, key: &[u8], previous: Option<&[u8]>) -> io::Result<()>
         )));
     }
     if let Some(previous) = previous.filter(|previous| *previous >= key) {
-        let (key, previous) = (key.escape_ascii(), previous.escape_ascii());
+        let key = key.escape_ascii();
+        let previous = previous.escape_ascii();
         return Err(invalid_input(format!(
             "the {label} \"{key}\" is not greater than \"{previous}\""
         )));

@@ -138,7 +138,8 @@ pub fn format_duration(duration: Duration) -> String {
         1_000..1_000_000 => format!("{}µs", decimal(nanos, 1_000, 3)),
         1_000_000..1_000_000_000 => format!("{}ms", decimal(nanos, 1_000_000, 6)),
         _ => {
-            let (minutes, nanos) = (nanos / 60_000_000_000, nanos % 60_000_000_000);
+            let minutes = nanos / 60_000_000_000;
+            let nanos = nanos % 60_000_000_000;
             let seconds = decimal(nanos, 1_000_000_000, 9);
             match (minutes / 60, minutes % 60) {
                 (0, 0) => format!("{seconds}s"),

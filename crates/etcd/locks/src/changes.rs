@@ -23,7 +23,8 @@ impl<K: Keyspace> WatchEvents<K> {
         request: WatchCreateRequest,
     ) -> Result<Option<Self>, K::Error> {
         let watcher = unless_compacted::<K, _>(keyspace.watch(request).await)?;
-        let (header, events) = (ResponseHeader::default(), Vec::new().into_iter());
+        let header = ResponseHeader::default();
+        let events = Vec::new().into_iter();
         Ok(watcher.map(|watcher| Self { watcher, header, events }))
     }
 

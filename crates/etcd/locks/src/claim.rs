@@ -66,7 +66,8 @@ async fn create_key<K: Keyspace>(
     put: PutRequest,
     oldest: RangeRequest,
 ) -> Result<Enqueued<K>, K::Error> {
-    let (key, lease) = (put.key.clone(), put.lease);
+    let key = put.key.clone();
+    let lease = put.lease;
     let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     let oldest = operation(Request::RequestRange(oldest));
     let request = TxnRequest {
@@ -77,7 +78,8 @@ async fn create_key<K: Keyspace>(
     let response = keyspace.txn(request).await?;
     let header = response.header.unwrap_or_default();
     let mut keys = response.responses.into_iter().map(first_key);
-    let (existing, oldest) = (keys.next().flatten(), keys.next().flatten());
+    let existing = keys.next().flatten();
+    let oldest = keys.next().flatten();
     let revision = existing.as_ref().map_or(header.revision, |kv| kv.create_revision);
     let is_first = oldest.is_some_and(|kv| kv.create_revision == revision);
     // If the key already existed and holds the lock, another caller with the same lease may rely on

@@ -64,7 +64,8 @@ pub async fn proclaim<K: Keyspace>(
     leadership: &Ownership,
     value: Bytes,
 ) -> Result<ResponseHeader, Error<K::Error>> {
-    let (key, lease) = (leadership.key.clone(), leadership.lease);
+    let key = leadership.key.clone();
+    let lease = leadership.lease;
     let put = Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() });
     let response = leadership.execute_if_owner(keyspace, put).await.map_err(Error::Keyspace)?;
     if response.succeeded { Ok(response.header.unwrap_or_default()) } else { Err(Error::NotLeader) }

@@ -35,7 +35,8 @@ impl Ownership {
         &self,
         keyspace: &'a K,
     ) -> DetachOnDrop<'a, K, Result<TxnResponse, K::Error>> {
-        let (ownership, owned_keyspace) = (self.clone(), keyspace.clone());
+        let ownership = self.clone();
+        let owned_keyspace = keyspace.clone();
         DetachOnDrop::new(keyspace, self.key.clone(), async move {
             let key = ownership.key.clone();
             let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
@@ -49,7 +50,8 @@ impl Ownership {
         keyspace: &K,
         request: Request,
     ) -> Result<TxnResponse, K::Error> {
-        let (compare, success) = (vec![self.compare()], vec![operation(request)]);
+        let compare = vec![self.compare()];
+        let success = vec![operation(request)];
         keyspace.txn(TxnRequest { compare, success, ..TxnRequest::default() }).await
     }
 }

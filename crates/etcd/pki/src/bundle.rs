@@ -40,7 +40,8 @@ pub fn has_issuers_from(text: &str, chain: &str) -> bool {
 /// its issuer.
 #[must_use]
 pub fn without_chains(text: &str, retired: &str) -> String {
-    let (mut remaining, mut to_remove) = (parse(text), parse(retired));
+    let mut remaining = parse(text);
+    let mut to_remove = parse(retired);
     to_remove.retain(|ca| remaining.contains(ca));
     while let Some(ca) = to_remove.pop() {
         remaining.retain(|cert| *cert != ca);
@@ -57,7 +58,9 @@ pub fn without_chains(text: &str, retired: &str) -> String {
 /// returned verbatim.
 #[must_use]
 pub fn update(current: &str, to_add: &str, to_remove: &str) -> String {
-    let (before, to_remove, mut after) = (parse(current), parse(to_remove), Vec::new());
+    let before = parse(current);
+    let to_remove = parse(to_remove);
+    let mut after = Vec::new();
     let others = before.iter().filter(|cert| !to_remove.contains(cert)).cloned();
     for certificate in parse(to_add).into_iter().chain(others) {
         if !after.contains(&certificate) {

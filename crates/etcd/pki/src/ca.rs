@@ -156,7 +156,8 @@ impl CertificateAuthority {
             return reject("the authority's certificate has expired");
         }
         // Sign a test certificate, to check that the CA is usable.
-        let (serial, usage) = (&serial_of(&new_secret()), CertificateUsage::Client);
+        let serial = &serial_of(&new_secret());
+        let usage = CertificateUsage::Client;
         let spec =
             CertificateSpec { name: "test", hosts: &[], usage, serial, lifetime: BACKDATE_BY };
         ca.sign(spec, &PrivateKey::generate()?.public())?;
@@ -195,8 +196,8 @@ impl CertificateAuthority {
             params.distinguished_name.remove(DnType::CommonName);
             params.distinguished_name.push(DnType::OrganizationName, spec.name);
         }
-        let (ca_certificate, mut issuer) =
-            (parse_single(&bundle::first(&self.certificate))?, CertificateParams::default());
+        let ca_certificate = parse_single(&bundle::first(&self.certificate))?;
+        let mut issuer = CertificateParams::default();
 
         if let Ok(Some((_, SubjectKeyIdentifier(id)))) = ca_certificate.get_extension() {
             issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.into_bytes().into());
@@ -261,7 +262,8 @@ fn params(name: &str, hosts: &[&str], lifetime: Duration) -> Result<CertificateP
         CertificateParams::new(Vec::from_iter(hosts.iter().map(|&host| host.to_owned())))?;
     params.distinguished_name.push(DnType::CommonName, name);
     let now = date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().unwrap_or_default();
-    (params.not_before, params.not_after) = (now - BACKDATE_BY, now + lifetime);
+    params.not_before = now - BACKDATE_BY;
+    params.not_after = now + lifetime;
     Ok(params)
 }
 

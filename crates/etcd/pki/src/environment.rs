@@ -25,7 +25,8 @@ pub type Variables = BTreeMap<String, String>;
 /// followed it.
 pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
     let mut text = format!("# {comment}\n");
-    let (mut comments, mut pending_comments) = (BTreeMap::<&str, String>::new(), String::new());
+    let mut comments = BTreeMap::<&str, String>::new();
+    let mut pending_comments = String::new();
     let existing = read_if_present(path)?;
     for line in existing.lines().map(str::trim).filter(|line| *line != text.trim()) {
         if line.starts_with(['#', ';']) {
@@ -157,7 +158,8 @@ fn take_value(text: &mut &str) -> Result<String, LineError> {
         *text = characters.as_str();
     }
     let mut characters = text.trim_start_matches(BLANKS).chars();
-    let (mut follows_blank, mut trimmed_len) = (text.starts_with(BLANKS), value.len());
+    let mut follows_blank = text.starts_with(BLANKS);
+    let mut trimmed_len = value.len();
     while let Some(character) = characters.next().filter(|next| !LINE_ENDS.contains(next)) {
         match character {
             '#' if follows_blank => return Err(LineError::TrailingComment),
@@ -223,7 +225,8 @@ mod tests {
     #[test]
     fn variables_round_trip_and_hand_edits_are_preserved() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, mut random) = (dir.path().join("conf"), fastrand::Rng::with_seed(1));
+        let path = dir.path().join("conf");
+        let mut random = fastrand::Rng::with_seed(1);
         let mut value = || {
             (0..6).filter_map(|_| random.choice(b"\\\"$`' #=a")).map(|byte| *byte as char).collect()
         };

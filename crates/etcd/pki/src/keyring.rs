@@ -153,7 +153,8 @@ impl Keyring {
             return Err(Error("a rotation has retired this CA; omit --authority-cert".to_owned()));
         }
         let old_ca = bundle::first(&self.state.current[0]);
-        let (current, phase) = (replaced.state.current, replaced.state.phase);
+        let current = replaced.state.current;
+        let phase = replaced.state.phase;
         replaced.state = CaState { current, phase, next: None, ..self.state };
         // Do not retire the old CA if the new one only extends its validity with the same key.
         if bundle::parse(&old_ca)
@@ -192,7 +193,9 @@ impl Keyring {
             true => format!("{}{:.16}", serial_prefix(&hash(&machine.secret)), new_secret()),
             false => serial_of(&hash(&machine.secret)),
         });
-        let (host, name, lifetime) = (machine.host()?, &machine.name, profile.life);
+        let host = machine.host()?;
+        let name = &machine.name;
+        let lifetime = profile.life;
         let hosts = &[&[&*host], &LOOPBACK[..]].concat();
         let peer_spec = CertificateSpec {
             name,

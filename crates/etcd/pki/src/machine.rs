@@ -164,7 +164,8 @@ impl MachineDir {
     /// Stores newly issued certificates. Also stores the CA keys if they are included, and
     /// otherwise deletes them.
     pub fn install(&self, keys: &MachineKeys, issued: &IssuedCertificates) -> Result<(), Error> {
-        let (_lock, state) = (self.lock()?, issued.state());
+        let _lock = self.lock()?;
+        let state = issued.state();
         self.check_readable()?;
         // Reject certificates whose issuer had an older CA state than this machine, because
         // installing them would undo a step of a CA rotation.
@@ -232,7 +233,8 @@ impl MachineDir {
             let Some(certificate) = self.certificate(name).filter(has_key) else {
                 return Some("one is damaged");
             };
-            let ([start, end], lifetime) = (certificate.validity(), lifetime_of(&certificate));
+            let [start, end] = certificate.validity();
+            let lifetime = lifetime_of(&certificate);
             if now < start {
                 return Some("they are not valid yet, so a clock is or was wrong");
             }

@@ -99,7 +99,8 @@ mod tests {
         }
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
-            let (mut damaged, index) = (text.clone(), random.usize(..text.len()));
+            let mut damaged = text.clone();
+            let index = random.usize(..text.len());
             damaged.replace_range(index..=index, &random.char(..'\u{200}').to_string());
             match damaged.parse::<JoinToken>() {
                 Ok(token) => assert_eq!(token.secret.len(), secret.len()),

@@ -146,7 +146,8 @@ mod tests {
             ("lost too", "written", true, "written"),
             ("confirmed", "written", false, "confirmed"),
         ] {
-            let (serial, replaces) = (serial.into(), replaces.into());
+            let serial = serial.into();
+            let replaces = replaces.into();
             registry.certificates.push(Certificate {
                 serial,
                 replaces,

@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn secrets_are_omitted_from_debug_output() {
-        let (name, secret) = ("ann", "xyzzy");
+        let name = "ann";
+        let secret = "xyzzy";
         let user = User { name: name.into(), password: secret.into(), ..User::default() };
         let add = AuthUserAddRequest {
             name: name.into(),

@@ -252,7 +252,9 @@ fn srv_records(response: &Packet<'_>) -> io::Result<Vec<SrvRecord>> {
         }
         // A target of `.` means that the service is not available (RFC 2782).
         if !host.is_empty() {
-            let (priority, port, weight) = (srv.priority, srv.port, srv.weight);
+            let priority = srv.priority;
+            let port = srv.port;
+            let weight = srv.weight;
             records.push(SrvRecord { priority, host, port, weight });
         }
     }

@@ -19,7 +19,8 @@ pub fn verify(
     let parse_all = |encoded: &[Vec<u8>]| {
         encoded.iter().map(|der| Certificate::parse(der)).collect::<Result<Vec<_>, _>>()
     };
-    let (presented, trust_store) = (parse_all(presented)?, TrustStore::new(parse_all(trusted)?));
+    let presented = parse_all(presented)?;
+    let trust_store = TrustStore::new(parse_all(trusted)?);
     let (certificate, intermediates) = presented.split_first().ok_or("there is no certificate")?;
     assert!(
         !certificate.display_name().is_empty(),

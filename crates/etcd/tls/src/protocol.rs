@@ -79,7 +79,10 @@ static UNLIMITED_TLS12_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::n
             let CipherSuiteCommon { suite, hash_provider, .. } = *common;
             let common =
                 CipherSuiteCommon { suite, hash_provider, confidentiality_limit: u64::MAX };
-            let (prf_provider, kx, sign, aead_alg) = (*prf_provider, *kx, *sign, *aead_alg);
+            let prf_provider = *prf_provider;
+            let kx = *kx;
+            let sign = *sign;
+            let aead_alg = *aead_alg;
             // `rustls` needs suites with a static lifetime. There are only eight, so the leak is
             // small.
             let suite = Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg };
@@ -160,7 +163,8 @@ impl Protocol {
             (0, 0) => TLS12_ONLY,
             (0, _) => ALL_VERSIONS,
             (_, 0) => {
-                let (min, max) = (min.to_owned(), max.to_owned());
+                let min = min.to_owned();
+                let max = max.to_owned();
                 return Err(BadProtocol::MinAboveMax { min, max });
             }
             _ if !suites.is_empty() => return Err(BadProtocol::SuitesOf13),

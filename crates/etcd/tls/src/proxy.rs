@@ -198,7 +198,8 @@ mod tests {
     async fn the_proxy_is_used_only_if_the_direct_connection_fails_or_hangs() {
         let failure = |kind| ready(Err::<&str, _>(ConnectError::dial(kind, "failed".to_owned())));
         let refused = || failure(io::ErrorKind::ConnectionRefused);
-        let (direct, proxied) = (|| ready(Ok("direct")), || ready(Ok("proxied")));
+        let direct = || ready(Ok("direct"));
+        let proxied = || ready(Ok("proxied"));
         // This direct connection succeeds only after the proxy has failed.
         let has_failed = Cell::new(false);
         let slow =

@@ -39,7 +39,8 @@ pub(crate) fn anonymous_identity(
     let certificates = parse_certificates(&pair.certificate, &text)?;
     let names =
         Names::of(&certificates[0]).map_err(|error| Error::content(&pair.certificate, error));
-    let (name, file) = (names?.common_name, pair.certificate.display());
+    let name = names?.common_name;
+    let file = pair.certificate.display();
     if !name.is_empty() {
         return Err(Error::Tls(format!("cert has non empty Common Name ({name}): {file}")));
     }

@@ -124,15 +124,18 @@ impl Revocations {
         let encoded: Arc<[u8]> = presented.iter().flat_map(|der| der.iter().copied()).collect();
         let chain =
             Vec::from_iter(presented.iter().flat_map(|der| ParsedCertificate::from_der(der)));
-        let (is_set, read_waker, opened_at) = (false.into(), AtomicWaker::new(), SystemTime::now());
-        let (signal, mut table) =
-            (Arc::new(CloseSignal { is_set, read_waker, opened_at }), self.0.lock());
+        let is_set = false.into();
+        let read_waker = AtomicWaker::new();
+        let opened_at = SystemTime::now();
+        let signal = Arc::new(CloseSignal { is_set, read_waker, opened_at });
+        let mut table = self.0.lock();
         // The rules may have changed during the handshake.
         if table.rules.rejects(&chain) {
             signal.set();
         }
         table.last_id += 1;
-        let (id, entry) = (table.last_id, table.groups.entry(encoded));
+        let id = table.last_id;
+        let entry = table.groups.entry(encoded);
         let group_key = Arc::clone(entry.key());
         let connections =
             entry.or_insert(ConnectionGroup { id, chain: chain.into(), signals: BTreeMap::new() });

@@ -105,7 +105,8 @@ impl Pair {
         match (certificate, key) {
             ("", "") => Ok(None),
             ("", _) | (_, "") => {
-                let (key, certificate) = (key.to_owned(), certificate.to_owned());
+                let key = key.to_owned();
+                let certificate = certificate.to_owned();
                 Err(BadSettings::HalfAPair { key, certificate })
             }
             _ => Ok(Some(Self { certificate: certificate.into(), key: key.into() })),
@@ -154,7 +155,8 @@ impl fmt::Display for Settings {
         let display = |file: Option<&PathBuf>| {
             file.map_or_else(String::new, |file| file.display().to_string())
         };
-        let (own, client) = (self.own.as_ref(), self.client.as_ref());
+        let own = self.own.as_ref();
+        let client = self.client.as_ref();
         write!(
             f,
             "cert = {}, key = {}, client-cert={}, client-key={}, trusted-ca = {}, \

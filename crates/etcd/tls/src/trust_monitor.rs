@@ -26,7 +26,8 @@ pub(crate) async fn monitor(
     revocations: Revocations,
     load: impl Fn() -> Option<Arc<CertificateRules>>,
 ) -> Infallible {
-    let (mut latest, mut checked) = (None::<Arc<CertificateRules>>, BTreeSet::new());
+    let mut latest = None::<Arc<CertificateRules>>;
+    let mut checked = BTreeSet::new();
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some(rules) = load() else { continue };

@@ -65,7 +65,8 @@ mod tests {
         assert_ne!(added_member(&urls, 7), added_member(&urls, 8));
         let parsed = Urls::parse(&urls).expect("the test's URLs must be valid");
         assert_ne!(bootstrap_member(&parsed, "one"), bootstrap_member(&parsed, "two"));
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         assert_eq!(cluster([one, two]), cluster([two, one]));
     }
 

@@ -10,7 +10,8 @@ use journal::{Fault, FaultKind};
 pub(crate) fn classify(error: &tokio_postgres::Error) -> Fault {
     // The server's details and hints are left out, because they can quote stored data.
     if let Some(error) = error.as_db_error() {
-        let (code, message) = (error.code().code(), error.message());
+        let code = error.code().code();
+        let message = error.message();
         return Fault::new(kind_of_sqlstate(code, message), format!("{message} (SQLSTATE {code})"));
     }
     let is_disconnected = match error.source().and_then(|source| source.downcast_ref::<io::Error>())

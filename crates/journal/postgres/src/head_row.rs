@@ -70,7 +70,8 @@ impl HeadRowLocation {
         if page != self.page {
             self.appends_since_move = 0;
         }
-        (self.page, self.slot) = (page, column(row, "slot")?);
+        self.slot = column(row, "slot")?;
+        self.page = page;
         Ok(())
     }
 }

@@ -38,7 +38,8 @@ impl PasswordSource {
                 }
                 let text = go::read_input(path)
                     .map_err(|error| UnreadablePassword { path: path.clone(), error })?;
-                let (text, port) = (String::from_utf8_lossy(&text), host.port.to_string());
+                let text = String::from_utf8_lossy(&text);
+                let port = host.port.to_string();
                 let host_names = [Some(&*host.name), host.socket_path().map(|_| "localhost")];
                 let mut host_names = host_names.into_iter().flatten();
                 Ok(host_names.find_map(|name| find_in_pgpass(&text, [name, &port, database, user])))
@@ -69,7 +70,9 @@ fn find_in_pgpass(text: &str, lookup_key: [&str; 4]) -> Option<Vec<u8>> {
 
 /// Splits a line at its colons. A backslash escapes the next character.
 fn split_fields(line: &str) -> Vec<String> {
-    let (mut fields, mut field, mut characters) = (Vec::new(), String::new(), line.chars());
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut characters = line.chars();
     while let Some(character) = characters.next() {
         match character {
             ':' => fields.push(std::mem::take(&mut field)),

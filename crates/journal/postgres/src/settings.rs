@@ -65,8 +65,8 @@ impl PostgresSettings {
         if cluster.is_empty() || cluster.len() > CLUSTER_NAME_BYTES_MAX || cluster.contains('\0') {
             return Err(PostgresSettingsError::Cluster);
         }
-        let (login, home) =
-            (login_config(&url, environment)?, environment("HOME").map(PathBuf::from));
+        let login = login_config(&url, environment)?;
+        let home = environment("HOME").map(PathBuf::from);
         let pgpass = url.value("passfile").map(PathBuf::from);
         let pgpass = pgpass.or_else(|| Some(home.as_ref()?.join(".pgpass")));
         let password = match (url.value("password"), password_file) {
@@ -234,7 +234,8 @@ fn tls_protocol(url: &PostgresUrl) -> Result<Protocol, PostgresSettingsError> {
         None | Some("TLSv1" | "TLSv1.1") => String::new(),
         Some(version) => version.replacen("TLSv", "TLS", 1),
     };
-    let (min, max) = (version("ssl_min_protocol_version"), version("ssl_max_protocol_version"));
+    let min = version("ssl_min_protocol_version");
+    let max = version("ssl_max_protocol_version");
     Protocol::of(&min, &max, &[])
         .map_err(|error| invalid_url(&format!("ssl_*_protocol_version: {error}")))
 }
@@ -257,8 +258,8 @@ mod tests {
     fn the_url_and_the_password_file_override_pgpassword() {
         let temp_dir = tempfile::tempdir().unwrap();
         let file = temp_dir.path().join("password");
-        let (url_with_password, url_without_password) =
-            ("postgres://a:url@one", "postgres://a@one");
+        let url_with_password = "postgres://a:url@one";
+        let url_without_password = "postgres://a@one";
         assert!(matches!(
             password(url_without_password, Some(&file)),
             Err(PostgresSettingsError::Password(_))

@@ -175,7 +175,8 @@ impl PostgresUrl {
         let addresses = self.value("hostaddr").map(str::to_owned);
         let names = self.values.remove("host").or_else(|| addresses.clone()).unwrap_or_default();
         let ports = self.values.remove("port").unwrap_or_default();
-        let (ports, count): (Vec<_>, _) = (ports.split(',').collect(), names.split(',').count());
+        let ports: Vec<_> = ports.split(',').collect();
+        let count = names.split(',').count();
         if ports.len() != 1 && ports.len() != count {
             return Err(PostgresUrlError::PortCount);
         }

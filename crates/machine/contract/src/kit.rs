@@ -153,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_position_round_trips_and_a_truncated_one_is_rejected() {
-        let (mut position, mut verdicts) = (AppliedPosition::default(), Verdicts::new());
+        let mut position = AppliedPosition::default();
+        let mut verdicts = Verdicts::new();
         for entry in bootstrap_entries(&[NodeId(7), NodeId(3), NodeId(7)]) {
             assert_eq!(position.advance(&entry, &mut verdicts), None);
         }
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_malformed_entry_only_moves_the_position() {
-        let (mut position, mut verdicts) = (AppliedPosition::default(), Verdicts::new());
+        let mut position = AppliedPosition::default();
+        let mut verdicts = Verdicts::new();
         for (index, kind) in [(1, EntryKind::Normal), (2, EntryKind::ConfChange)] {
             let data = Bytes::from_static(b"\xff");
             let entry = Entry { kind, term: Term(1), index: Index(index), data };

@@ -44,7 +44,8 @@ impl Register {
         engine.sync()?;
         let view = engine.view();
         let position = view.get(TABLE, POSITION_KEY)?.map(|bytes| AppliedPosition::decode(&bytes));
-        let (position, value) = (position.transpose()?.unwrap_or_default(), Self::read(&*view)?);
+        let position = position.transpose()?.unwrap_or_default();
+        let value = Self::read(&*view)?;
         Ok(Self { engine, position, value, unsynced_entries: 0 })
     }
 

@@ -119,7 +119,8 @@ struct ReferenceRun<S: Subject> {
 
 impl<S: Subject> ReferenceRun<S> {
     fn record() -> Self {
-        let (log, mut member) = (S::log(), TestMember::<S>::create());
+        let log = S::log();
+        let mut member = TestMember::<S>::create();
         let mut states = alloc::vec![member.state()];
         let mut responses = Vec::new();
         for entry in log.chunks(1) {
@@ -163,7 +164,8 @@ impl<S: Subject> ReferenceRun<S> {
 
     fn a_snapshot_gives_the_same_state(&self) {
         for end in 1..=self.log.len() {
-            let (mut sender, mut receiver) = (TestMember::<S>::create(), TestMember::<S>::create());
+            let mut sender = TestMember::<S>::create();
+            let mut receiver = TestMember::<S>::create();
             sender.apply(&self.log[..end]);
             receiver.apply(&self.log[..end / 2]);
             let mut snapshot = sender.machine.snapshot();
@@ -191,7 +193,8 @@ impl<S: Subject> ReferenceRun<S> {
 
     fn a_crash_and_replay_give_the_same_state(&self) {
         for end in 0..=self.log.len() {
-            let (mut survivors, mut unsynced) = (0, 0);
+            let mut survivors = 0;
+            let mut unsynced = 0;
             while survivors <= unsynced {
                 let mut member = TestMember::<S>::create();
                 self.log[..end].chunks(2).for_each(|group| member.apply(group));
@@ -261,7 +264,8 @@ impl<S: Subject> TestMember<S> {
 
     /// Applies one batch of entries, with the same sequence of calls that a real member makes.
     fn apply(&mut self, mut entries: &[Entry]) {
-        let (machine, context) = (&mut self.machine, self.subject.context());
+        let machine = &mut self.machine;
+        let context = self.subject.context();
         while let Some(first) = entries.first() {
             let group = machine
                 .apply(context, entries, &mut self.verdicts)

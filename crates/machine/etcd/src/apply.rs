@@ -192,9 +192,10 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
     ) -> Result<UnpublishedChanges, S> {
         let repair_mark_position = entries.iter().position(|entry| RepairMark::of(entry).is_some());
         let entries = repair_mark_position.map_or(entries, |position| &entries[..=position]);
-        let (started_at, triggers_before) =
-            (context.time(), UpkeepTriggers::capture(self.machine.published()));
-        let (is_awaited, mut failure) = (&|id| context.awaits_response(id), None);
+        let started_at = context.time();
+        let triggers_before = UpkeepTriggers::capture(self.machine.published());
+        let is_awaited = &|id| context.awaits_response(id);
+        let mut failure = None;
         let applied =
             self.machine.apply_group_renewing_leases(started_at, entries, is_awaited, |renew| {
                 for request in take_urgent() {
@@ -394,7 +395,8 @@ impl<S> EtcdMachine<S> {
     where
         S: From<Fault>,
     {
-        let (started_at, base_budget) = (context.time(), self.compaction_budget);
+        let started_at = context.time();
+        let base_budget = self.compaction_budget;
         let (budget, priority) = match &mut self.compaction_step_size {
             Some(step_size) => step_size.next_budget(base_budget),
             None => (base_budget, Priority::Background),
@@ -488,7 +490,8 @@ impl<S> EtcdMachine<S> {
     /// Publishes the state from a newly installed snapshot, and notifies watchers and upkeep.
     fn publish_snapshot(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let published = Arc::clone(self.machine.published());
-        let (revision, compacted) = (published.snapshot.revision(), published.snapshot.compacted());
+        let revision = published.snapshot.revision();
+        let compacted = published.snapshot.compacted();
         self.watch_hub.handle(context.time(), watch::Event::Restored { revision, compacted });
         // Any of the entries that the snapshot skips may have invalidated an auth token.
         context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;

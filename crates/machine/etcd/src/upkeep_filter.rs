@@ -28,10 +28,13 @@ pub(crate) struct UpkeepTriggers {
 
 impl UpkeepTriggers {
     pub(crate) fn capture(state: &Published) -> Self {
-        let (members, alarms) = (Arc::clone(&state.members), Arc::clone(&state.alarms));
+        let members = Arc::clone(&state.members);
+        let alarms = Arc::clone(&state.alarms);
         let versions = (state.cluster_version, state.downgrade, state.level);
-        let (auth_state, is_out_of_service) = (auth_state(state), state.out_of_service().is_some());
-        let (mixed_version, registry_version) = (state.mixed_version(), state.registry().version);
+        let auth_state = auth_state(state);
+        let is_out_of_service = state.out_of_service().is_some();
+        let mixed_version = state.mixed_version();
+        let registry_version = state.registry().version;
         Self {
             members,
             alarms,

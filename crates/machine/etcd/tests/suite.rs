@@ -237,7 +237,8 @@ fn a_snapshot_keeps_its_published_state_alive() {
 }
 
 fn apply(member: &InMemoryMember, machine: &mut EtcdMachine<Halt>, command: &Command) {
-    let (index, data) = (machine.applied().next(), state::encode(command));
+    let index = machine.applied().next();
+    let data = state::encode(command);
     let entry = Entry { kind: EntryKind::Normal, term: Term(2), index, data };
     let group = machine.apply(member.context(), &[entry], &mut Vec::new()).expect("no faults");
     machine.publish(member.context(), group).expect("no faults");
@@ -388,10 +389,10 @@ fn run_with_keep_alive(
     let lease_grant = Some(LeaseGrantRequest { id: 7, ttl: 60 });
     apply(&member, &mut machine, &Command { lease_grant, ..Command::default() });
     machine.set_leading(member.context(), Some(Term(2))).expect("no faults");
-    let (applier, orderer) =
-        (DelayedQueue::new(queued, empty_polls), DelayedQueue::new(Vec::new(), 0));
-    let (environment, mut applier) =
-        (ApplierOnlyEnvironment { member, applier, orderer }, Applier::new(machine));
+    let applier = DelayedQueue::new(queued, empty_polls);
+    let orderer = DelayedQueue::new(Vec::new(), 0);
+    let environment = ApplierOnlyEnvironment { member, applier, orderer };
+    let mut applier = Applier::new(machine);
     run_applier(&environment, &mut applier, batch).expect("no faults");
     run_applier(&environment, &mut applier, environment.applier.work.take()).expect("no faults");
     let renewals = environment.member.renewals.take();
@@ -400,7 +401,8 @@ fn run_with_keep_alive(
 }
 
 fn entries(indexes: RangeInclusive<u64>, command: &Command) -> Work {
-    let (kind, data) = (EntryKind::Normal, state::encode(command));
+    let kind = EntryKind::Normal;
+    let data = state::encode(command);
     let entry = |index| Entry { kind, term: Term(2), index: Index(index), data: data.clone() };
     Work::Entries(indexes.map(entry).collect())
 }
@@ -442,7 +444,8 @@ fn a_keep_alive_completes_during_a_large_delete_unless_its_lease_is_revoked_next
     };
     let mut deletion = Command::default();
     let range = deletion.delete_range.get_or_insert_default();
-    (range.key, range.range_end) = ("a".into(), "b".into());
+    range.key = "a".into();
+    range.range_end = "b".into();
     for (id, expected) in
         [(8, (RenewalOutcome::Renewed { ttl_s: 60 }, 200)), (7, (RenewalOutcome::Unknown, 202))]
     {

@@ -59,7 +59,8 @@ pub fn store(
         Ok(())
     };
     put(&encode_first_chunk(marker))?;
-    let (mut content, mut buffer) = (SnapshotEncoder::new(records), BytesMut::new());
+    let mut content = SnapshotEncoder::new(records);
+    let mut buffer = BytesMut::new();
     while let Some(block) = content.next_chunk()? {
         buffer.put(block);
         while buffer.len() > PIECE_BYTES_MAX {
@@ -165,7 +166,8 @@ fn decode_first_chunk(chunk: &[u8]) -> Option<Marker> {
         return None;
     }
     let mut rest = body.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])?;
-    let (term, index) = (Term(rest.try_get_u64_le().ok()?), Index(rest.try_get_u64_le().ok()?));
+    let term = Term(rest.try_get_u64_le().ok()?);
+    let index = Index(rest.try_get_u64_le().ok()?);
     let auto_leave = rest.try_get_u8().ok()? != 0;
     let mut read_id_list = || -> Option<Vec<NodeId>> {
         let count = rest.try_get_u32_le().ok()?;

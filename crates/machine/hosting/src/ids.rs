@@ -81,8 +81,8 @@ mod tests {
 
     #[test]
     fn a_generator_started_a_millisecond_later_generates_higher_ids() {
-        let (first, second) =
-            (RequestIdGenerator::new(NodeId(1), 5), RequestIdGenerator::new(NodeId(1), 6));
+        let first = RequestIdGenerator::new(NodeId(1), 5);
+        let second = RequestIdGenerator::new(NodeId(1), 6);
         let last = (0..255).map(|_| first.next_id()).last();
         assert!(last < Some(second.next_id()));
     }

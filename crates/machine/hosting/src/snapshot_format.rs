@@ -141,7 +141,8 @@ impl<R: Read> SnapshotBlockReader<R> {
         let mut header = [0; 8];
         self.reader.read_exact(&mut header)?;
         let mut header = &header[..];
-        let (length, checksum) = (header.get_u32_le(), header.get_u32_le());
+        let length = header.get_u32_le();
+        let checksum = header.get_u32_le();
         if length > BLOCK_BYTES_MAX {
             return Err(invalid_data("a block is larger than the limit"));
         }

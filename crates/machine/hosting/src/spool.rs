@@ -208,7 +208,8 @@ impl Spool {
         let mut state = self.state.lock();
         if let Some(index) = state.installing.take() {
             fs::remove_file(self.installing_path(index))?;
-            (state.current, state.on_release) = (None, None);
+            state.current = None;
+            state.on_release = None;
         }
         Ok(())
     }
@@ -219,7 +220,8 @@ impl Spool {
         drop(fs::remove_file(self.received_path(ticket)));
         let mut state = self.state.lock();
         if state.current == Some(ticket) {
-            (state.current, state.on_release) = (None, None);
+            state.current = None;
+            state.on_release = None;
         }
     }
 

@@ -204,7 +204,8 @@ impl<M: BasicMachine> BasicContext for ReplicaShared<M> {
             return;
         }
         let ticket = Ticket(self.ids.next_id());
-        let (command, priority) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
+        let command = Command::encode(ticket.0, command);
+        let priority = ProposalPriority::Normal;
         let event = Event::Propose { ticket, command, priority, required_term: Some(term) };
         // If the queue is full, the command is dropped, which `BasicContext::propose` allows.
         drop(self.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX));

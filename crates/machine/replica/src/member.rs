@@ -65,11 +65,13 @@ impl<M: BasicMachine> Replica<M> {
         consensus: impl FnOnce(Time, consensus::Config, consensus::Start) -> C,
         connect: impl FnOnce(Arc<dyn Sink>) -> Arc<dyn Transport>,
     ) -> Result<Self, StopReason> {
-        let (id, applied) = (log.identity.node, machine.marker());
+        let id = log.identity.node;
+        let applied = machine.marker();
         let (spool, start) = prepare_storage(&config, &mut log, &applied)?;
         // Request IDs start at a random value. Otherwise an entry from before a restart could have
         // the ID of a new request, and complete that request when it is replayed.
-        let (clock, ids) = (Clock::start(), RequestIdGenerator::random(id));
+        let clock = Clock::start();
+        let ids = RequestIdGenerator::random(id);
         let consensus = consensus(clock.now(), config.consensus_config(id, entropy()), start);
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
         let applied_index = applied.position.index;
@@ -119,7 +121,8 @@ impl<M: BasicMachine> Replica<M> {
             return Err(RequestError::TooLarge);
         }
         let ticket = Ticket(self.shared.ids.next_id());
-        let (command, priority) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
+        let command = Command::encode(ticket.0, command);
+        let priority = ProposalPriority::Normal;
         self.submit(ticket, Event::Propose { ticket, command, priority, required_term: None }).await
     }
 
@@ -254,7 +257,8 @@ fn prepare_storage(
         pipeline::bootstrap(log, &bootstrap_entries(&voters))?;
     }
     let start = pipeline::reconcile(log, applied, installing)?.map_err(|_| {
-        let (first, last) = (log.marker.position.index.next(), log.last.index);
+        let first = log.marker.position.index.next();
+        let last = log.last.index;
         StopReason::LogAndMachineMismatch { applied: applied.position.index, first, last }
     })?;
     // Reject a changed member list. Members that were only added to the list would bootstrap a
@@ -276,7 +280,8 @@ fn bootstrap_members(log: &dyn LogReader, applied: &Marker) -> Result<Vec<NodeId
     let mut bootstrap_members = applied.conf_state.voters.clone();
     // The state machine may not have applied all bootstrap entries yet, so read the rest from the
     // log. They are the only entries with term 1.
-    let (first, (_, last)) = (applied.position.index.next(), log.bounds());
+    let first = applied.position.index.next();
+    let (_, last) = log.bounds();
     if applied.position.term <= Term(1) && first <= last {
         let entries = read_entries(log, first, last, BOOTSTRAP_BYTES_MAX)?;
         let bootstrap = entries.iter().take_while(|entry| entry.term == Term(1));

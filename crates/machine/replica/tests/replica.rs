@@ -43,7 +43,8 @@ impl Disks {
     ) -> Result<Replica<M>, StopReason> {
         let members = members.iter().map(|id| Peer { id: NodeId(*id), urls: Vec::new() });
         let mut config = Config::new(members.collect(), self.spool.path().into());
-        (config.command_bytes_max, config.request_timeout) = (8, harness::WAIT_MAX);
+        config.command_bytes_max = 8;
+        config.request_timeout = harness::WAIT_MAX;
         let register = Register::open(Arc::new(MemBackend::open(&self.engine)?))?;
         let log = self.log.create(IDENTITY).or_else(|_| self.log.open())?;
         Replica::start(config, wrap(register), log, Raft::new, |sink| {
@@ -115,7 +116,8 @@ impl StateMachine for Proposer {
 
 #[tokio::test]
 async fn the_leaders_state_machine_can_propose_commands_within_the_size_limit() {
-    let (disks, has_proposed) = (Disks::new(), Arc::new(AtomicBool::new(false)));
+    let disks = Disks::new();
+    let has_proposed = Arc::new(AtomicBool::new(false));
     let wrap = |register| Proposer { register, has_proposed: Arc::clone(&has_proposed) };
     let replica = disks.start_with(&[1], wrap).expect("the member starts");
     until("the machine's proposals", || has_proposed.load(Ordering::Acquire));

@@ -236,7 +236,8 @@ impl RaftLog for MemoryLog {
         let mut state = self.disk.state();
         state.check_writable(self.generation)?;
         for (nth, entry) in entries.iter().enumerate() {
-            let (last, image) = (state.visible.last(), &state.visible);
+            let last = state.visible.last();
+            let image = &state.visible;
             assert!(
                 entry.index <= last.index.next(),
                 "{} leaves a gap after {last:?}",
@@ -248,8 +249,8 @@ impl RaftLog for MemoryLog {
             state.record(LogChange::Entry(entry.clone()));
         }
         if let Some(hard_state) = hard_state {
-            let (last, HardState { term, commit, .. }) =
-                (state.visible.last().index, state.visible.hard_state);
+            let last = state.visible.last().index;
+            let HardState { term, commit, .. } = state.visible.hard_state;
             assert!(hard_state.commit <= last, "{hard_state:?} is beyond the last entry {last}");
             assert!(hard_state.term >= term, "{hard_state:?} is older than term {term}");
             let commit = hard_state.commit.max(commit);

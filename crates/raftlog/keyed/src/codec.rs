@@ -85,7 +85,8 @@ pub(crate) fn encode_hard_state(state: HardState) -> Vec<u8> {
 
 pub(crate) fn parse_hard_state(bytes: &[u8]) -> Option<HardState> {
     let mut input = ValueParser(bytes);
-    let (term, vote) = (Term(input.read_u64()?), input.read_u64()?);
+    let term = Term(input.read_u64()?);
+    let vote = input.read_u64()?;
     let vote = (vote != 0).then_some(NodeId(vote));
     let commit = Index(input.read_u64()?);
     input.0.is_empty().then_some(HardState { term, vote, commit })

@@ -111,7 +111,9 @@ impl<S: KeyValueStore> KeyedLog<S> {
             store_dir,
             storage_dir,
         } = loaded;
-        let (runs, last, end) = (state.term_runs(), state.last(), state.first_unwritten());
+        let runs = state.term_runs();
+        let last = state.last();
+        let end = state.first_unwritten();
         let state = Mutex::new(state);
         let log = Self {
             shared: Arc::new(SharedLog { store, store_dir, state, _storage_dir: storage_dir }),
@@ -236,7 +238,8 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
         self.run_unless_failed(|log| {
             let mut state = log.shared.state();
             if let Some(first) = entries.first().map(|entry| entry.index) {
-                let (last, commit) = (state.last().index, log.hard_state.commit);
+                let last = state.last().index;
+                let commit = log.hard_state.commit;
                 assert!(first <= last.next(), "{first} leaves a gap after {last}");
                 assert!(first > commit, "{first} is committed: {commit}");
                 assert!(first > log.marker.position.index, "{first} is trimmed");
@@ -286,7 +289,8 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
 
     fn install(&mut self, marker: &Marker) -> Result<(), Fault> {
         self.run_unless_failed(|log| {
-            let (index, commit) = (marker.position.index, log.hard_state.commit);
+            let index = marker.position.index;
+            let commit = log.hard_state.commit;
             assert!(index >= commit, "{marker:?} is below the commit index {commit}");
             log.hard_state.commit = index;
             let (old_generation, first) = {

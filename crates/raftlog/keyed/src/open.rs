@@ -47,7 +47,8 @@ pub(crate) fn create<S: KeyValueStore>(
     let content_dir = storage_dir.create_next()?;
     let store_dir = content_dir.path().join(STORE_DIR);
     let store = S::create(&store_dir, options)?;
-    let (generation, marker) = (LogGeneration::default(), Marker::default());
+    let generation = LogGeneration::default();
+    let marker = Marker::default();
     let puts = vec![
         (codec::IDENTITY_KEY.to_vec(), codec::encode_identity(identity)),
         (codec::MARKER_KEY.to_vec(), codec::encode_marker(generation, &marker)),
@@ -59,7 +60,8 @@ pub(crate) fn create<S: KeyValueStore>(
     // This marks the log as complete, so everything in it must already be durable.
     storage_dir.advance()?;
     let state = KeyedLogState::empty(generation, Position::default());
-    let (hard_state, group_count) = (HardState::default(), FIRST_GROUP);
+    let hard_state = HardState::default();
+    let group_count = FIRST_GROUP;
     Ok(LoadedLog {
         identity,
         hard_state,
@@ -200,7 +202,8 @@ fn check_consistency(
     hard_state: HardState,
 ) -> Result<(), InconsistentRecords> {
     let Position { term, index } = marker.position;
-    let (first, last) = (state.first(), state.last().index);
+    let first = state.first();
+    let last = state.last().index;
     if first > index.next() {
         return Err(InconsistentRecords::EntriesMissing {
             first: index.next(),

@@ -64,7 +64,8 @@ macro_rules! power_cuts {
         #[test]
         fn power_cuts_never_silently_lose_synced_writes() {
             let disk = powercut::Disk::temporary();
-            let (path, syncs) = (disk.path().join("member/log"), || disk.syncs());
+            let path = disk.path().join("member/log");
+            let syncs = || disk.syncs();
             disk.record();
             let history = $crate::testing::LogHistory::record::<$store>(&path, &$options, &syncs);
             let crash = |log| disk.crash(powercut::LOSE_ALL, || drop(log));

@@ -60,7 +60,8 @@ pub(crate) struct ReadSpan {
 impl EntryLocation {
     /// Returns `None` if the sequence number or the offset does not fit into 32 bits.
     pub(crate) fn new(sequence: u64, offset: u64, checksum: u32) -> Option<Self> {
-        let (segment, offset) = (u32::try_from(sequence).ok()?, u32::try_from(offset).ok()?);
+        let segment = u32::try_from(sequence).ok()?;
+        let offset = u32::try_from(offset).ok()?;
         Some(Self { segment, offset, checksum })
     }
 
@@ -241,11 +242,14 @@ impl LogContents {
             return Err(ReadError::Missing { last: end });
         }
         let last = last.min(end).min(Index(first.0.saturating_add(ENTRIES_MAX)));
-        let (begin, end) = (self.slot_of(first), self.slot_of(last) + 1);
+        let begin = self.slot_of(first);
+        let end = self.slot_of(last) + 1;
         let written_count = self.locations.len();
-        let (mut spans, mut data_bytes_min): (Vec<ReadSpan>, u64) = (Vec::new(), 0);
+        let mut spans: Vec<ReadSpan> = Vec::new();
+        let mut data_bytes_min: u64 = 0;
         for slot in begin..end.min(written_count) {
-            let (location, index) = (self.locations[slot], Index(self.first.0 + slot as u64));
+            let location = self.locations[slot];
+            let index = Index(self.first.0 + slot as u64);
             let term = self.term(index).expect("every entry in the log has a term");
             let (segment, segment_end) = self.segment(location.sequence());
             let next = self.locations.get(slot + 1).filter(|next| next.segment == location.segment);

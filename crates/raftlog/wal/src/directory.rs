@@ -79,7 +79,8 @@ impl WalDirectory {
     }
 
     pub(crate) fn rename(&self, from: &str, to: impl Display, wait: Wait<'_>) -> Result<(), Fault> {
-        let (from, to) = (self.path.join(from), self.path.join(to.to_string()));
+        let from = self.path.join(from);
+        let to = self.path.join(to.to_string());
         retry_while_full(wait, || self.files.rename(&from, &to))
             .map_err(|error| io_fault("renaming", &from, &error))
     }

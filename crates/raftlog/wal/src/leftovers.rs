@@ -67,7 +67,8 @@ pub(crate) fn find_log(
 fn chains(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<SegmentChain>, Fault> {
     let mut chains = Vec::<SegmentChain>::new();
     for &name in names {
-        let (segment, mut replay) = (directory.open(name)?, WalReplay::default());
+        let segment = directory.open(name)?;
+        let mut replay = WalReplay::default();
         let image = segment.read_all()?;
         let is_intact =
             replay.read_segment(&segment, &image).is_ok_and(|end| end.stop == ParseStop::End);

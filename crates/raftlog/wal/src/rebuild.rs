@@ -46,7 +46,8 @@ pub(crate) fn rebuild_log(
     for record in records {
         match record {
             ReplayedRecord::Entry(position, location) => {
-                let (first, last) = (contents.first(), contents.last().index);
+                let first = contents.first();
+                let last = contents.last().index;
                 if position.index < first || position.index > last.next() {
                     contents = LogContents::empty(position_before(position.index));
                 }
@@ -64,7 +65,8 @@ pub(crate) fn rebuild_log(
     if contents.is_empty() || contents.last().index < index {
         contents = LogContents::empty(marker.position);
     }
-    let (first, last) = (contents.first(), contents.last().index);
+    let first = contents.first();
+    let last = contents.last().index;
     if first > index.next() {
         return Err(InconsistentSegments::EntriesMissing {
             first: index.next(),

@@ -80,7 +80,8 @@ impl RecordEncoder {
     pub(crate) fn header(&mut self, identity: Identity) {
         self.data.clear();
         self.frame(RecordType::Checksum, &[]);
-        let (node, cluster) = (identity.node.0, identity.cluster.0);
+        let node = identity.node.0;
+        let cluster = identity.cluster.0;
         self.record(
             RecordType::Metadata,
             &etcdserverpb::Metadata { node_id: Some(node), cluster_id: Some(cluster) },
@@ -354,7 +355,8 @@ mod tests {
         let image = Bytes::from(image);
 
         let mut encoder = RecordEncoder::new(0);
-        let (mut offset, mut kinds) = (0, [0; 6]);
+        let mut offset = 0;
+        let mut kinds = [0; 6];
         let stop = loop {
             let frame = match WalFrame::parse(&image, offset) {
                 Ok(frame) => frame,

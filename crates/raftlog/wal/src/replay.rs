@@ -58,7 +58,8 @@ impl WalReplay {
         let mut identity = None;
         // Each group ends with a hard state, so the offset after a hard state is the end of a
         // group.
-        let (mut synced_end, mut last_group_end) = (0, 0);
+        let mut synced_end = 0;
+        let mut last_group_end = 0;
         let stop = loop {
             let frame = match WalFrame::parse(image, offset) {
                 Ok(frame) => frame,
@@ -93,7 +94,8 @@ impl WalReplay {
                 self.checksum = frame.checksum;
             }
             if frame.kind == RecordType::State {
-                (synced_end, last_group_end) = (last_group_end, frame.end);
+                synced_end = last_group_end;
+                last_group_end = frame.end;
             }
             offset = frame.end;
         };

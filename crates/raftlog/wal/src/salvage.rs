@@ -12,9 +12,11 @@ use crate::record::{self, ParseStop, RecordType, WalFrame};
 pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<SalvagedLog, Fault> {
     let names = directory.segment_names()?;
     let start = names.iter().rposition(|name| name.first <= first).unwrap_or(0);
-    let (mut log, mut checksum) = (SalvagedLog::default(), None);
+    let mut log = SalvagedLog::default();
+    let mut checksum = None;
     for name in &names[start..] {
-        let (image, mut offset) = (directory.open(*name)?.read_all()?, 0);
+        let image = directory.open(*name)?.read_all()?;
+        let mut offset = 0;
         loop {
             let frame = match WalFrame::parse(&image, offset) {
                 Ok(frame) => frame,
@@ -30,7 +32,8 @@ pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Sal
             if !is_chained || !push_record(&mut log, &frame, first) {
                 return Ok(log);
             }
-            (checksum, offset) = (Some(frame.checksum), frame.end);
+            checksum = Some(frame.checksum);
+            offset = frame.end;
         }
     }
     Ok(log)

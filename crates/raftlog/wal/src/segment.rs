@@ -151,7 +151,8 @@ impl Segment {
 
     /// Returns a fault that reports corruption in this segment, with advice for the operator.
     pub(crate) fn corruption_fault(&self, offset: usize, reason: impl Display) -> Fault {
-        let (file, offset) = (self.path.display().to_string(), offset as u64);
+        let file = self.path.display().to_string();
+        let offset = offset as u64;
         let reason = format!("{reason}; replace this member with a new one if it has peers");
         Fault::Corrupt { file, offset, what: reason }
     }

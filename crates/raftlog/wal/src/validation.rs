@@ -64,7 +64,8 @@ fn open_and_lock(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<
 /// Replays all segments. Returns the records, the offset at which each segment's records end, and
 /// the state of the last segment's tail.
 fn read(segments: &[Segment]) -> Result<(WalReplay, Vec<usize>, LastSegmentTail), Fault> {
-    let (mut replay, mut ends) = (WalReplay::default(), Vec::new());
+    let mut replay = WalReplay::default();
+    let mut ends = Vec::new();
     let (last, earlier_segments) = segments.split_last().expect("there is at least one segment");
     for segment in earlier_segments {
         let image = segment.read_all()?;
@@ -140,7 +141,9 @@ impl LastSegmentTail {
         directory.sync()?;
         segment.set_length(self.end as u64)?;
         segment.sync()?;
-        let (name, end, lost) = (segment.name, self.end, written_bytes.saturating_sub(self.end));
+        let name = segment.name;
+        let end = self.end;
+        let lost = written_bytes.saturating_sub(self.end);
         let copy = if is_copied {
             format!("a copy is in {copy_name}")
         } else {

@@ -411,7 +411,8 @@ impl Wal {
         let (sender, receiver) = sync_channel(1);
         let is_allocated = Arc::new(AtomicBool::new(false));
         let next_segment = NextSegment { receiver, is_allocated: Arc::clone(&is_allocated) };
-        let (directory, bytes) = (self.directory.clone(), self.segment_bytes);
+        let directory = self.directory.clone();
+        let bytes = self.segment_bytes;
         self.directory.files().run_in_background(Box::new(move || {
             // If this fails, or if the disk lacks space for a whole segment, the writer retries
             // when it needs the segment, and reports any error then. If the writer was dropped, the
@@ -443,7 +444,8 @@ impl Wal {
     /// The removals share one directory fsync, because appends are blocked meanwhile. A crash
     /// before that fsync can bring back any of the segments; `open` discards those before a gap.
     pub(crate) fn remove_trimmed(&mut self) -> Result<(), Fault> {
-        let (mut contents, mut trimmed) = (self.contents.lock(), Vec::new());
+        let mut contents = self.contents.lock();
+        let mut trimmed = Vec::new();
         while contents
             .second_segment_start()
             .is_some_and(|first| first <= self.marker.position.index)
@@ -496,7 +498,8 @@ impl RaftLog for Wal {
         self.run_unless_failed(|wal| {
             let mut contents = wal.contents.lock();
             if let Some(first) = entries.first().map(|entry| entry.index) {
-                let (last, commit) = (contents.last().index, wal.hard_state.commit);
+                let last = contents.last().index;
+                let commit = wal.hard_state.commit;
                 assert!(first <= last.next(), "{first} leaves a gap after {last}");
                 assert!(first > wal.marker.position.index, "{first} is trimmed");
                 assert!(first > commit, "{first} is committed");

@@ -47,7 +47,8 @@ impl suite::Subject for Subject<'_> {
 #[test]
 fn synced_entries_and_markers_survive_power_cuts() {
     let disk = Disk::temporary();
-    let (empty, first) = (disk.images().remove(0), powercut::first_seed());
+    let empty = disk.images().remove(0);
+    let first = powercut::first_seed();
     let seed = Cell::new(first);
     let subject = || {
         disk.load(&empty, LOSE_ALL);

@@ -106,7 +106,8 @@ fn bootstrap_entries(member: &EtcdDataDir) -> Vec<Entry> {
 }
 
 fn put(id: u64, key: &str, value: &str) -> Bytes {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     request(id, |request| request.put = Some(PutRequest { key, value, ..Default::default() }))
 }
 
@@ -128,7 +129,8 @@ fn append_committed(log: &mut dyn RaftLog, entries: &[Entry]) {
 }
 
 fn append_and_close(mut opened: Opened, data: Bytes) {
-    let (term, index) = (opened.hard_state.term, opened.last.index.next());
+    let term = opened.hard_state.term;
+    let index = opened.last.index.next();
     append_committed(&mut *opened.log, &[Entry { kind: EntryKind::Normal, term, index, data }]);
 }
 
@@ -157,7 +159,8 @@ fn etcd_and_this_crate_continue_each_others_logs() {
         (0..20).map(|nth| (format!("key-{nth:02}"), format!("value of {nth}"))).collect();
     assert_eq!(all_key_values(&member), expected);
     let members = member.etcdctl(&["member", "list"]);
-    let (node, peer_url) = (IDENTITY.node, &member.0.peer_url);
+    let node = IDENTITY.node;
+    let peer_url = &member.0.peer_url;
     assert!(members.starts_with(&format!("{node}, started, m1, {peer_url}, ")), "{members}");
     let locked = Wal::open(files(), &member.wal_dir(), SEGMENT_BYTES);
     assert!(

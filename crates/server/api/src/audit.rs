@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_rejected_calls_drops_only_that_users_rejection_records() {
-        let (queue, start) = (Arc::<AuditQueue>::default(), Instant::now());
+        let queue = Arc::<AuditQueue>::default();
+        let start = Instant::now();
         let log = AuditLog::new(AuditFilter::default(), vec![Arc::clone(&queue)]);
         (0..1_000).for_each(|_| log.push_rejection("al", &[b'x'; 4_096], start));
         assert_eq!(queue.dropped(), 743);

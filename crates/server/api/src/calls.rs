@@ -469,7 +469,8 @@ macro_rules! etcdd_calls {
             $(async fn $function(&self, caller: &Caller, request: $request)
                 -> Result<$response, Status>
             {
-                let (voter, leader) = (!includes_learners!($served_by), caller.requires_leader);
+                let voter = !includes_learners!($served_by);
+                let leader = caller.requires_leader;
                 self.shared.require(Requirements { voter, leader, ..Requirements::DATA })?;
                 let mut record = self.shared.audit(OwnMethod::$method.path(), caller, &request);
                 let required = RequiredPermission::$permission;

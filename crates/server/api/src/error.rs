@@ -137,7 +137,8 @@ unnamed_errors! {
 /// supported schemes to etcd's message.
 pub(crate) fn unsupported_peer_url(url: &Url, schemes: &[Scheme]) -> Status {
     let supported: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
-    let (bad_urls, supported) = (member_bad_urls(), supported.join(" or "));
+    let bad_urls = member_bad_urls();
+    let supported = supported.join(" or ");
     let reason = format!("{url}: this cluster needs peer URLs with {supported}");
     Status::new(bad_urls.code(), format!("{} ({reason})", bad_urls.message()))
 }

@@ -126,8 +126,8 @@ impl Api {
     /// members. Must be called within a Tokio runtime.
     #[must_use]
     pub fn with_diversion(mut self) -> Self {
-        let (ApiContext { handle, diversion, .. }, mut task) =
-            (self.http.shared.clone(), JoinSet::new());
+        let ApiContext { handle, diversion, .. } = self.http.shared.clone();
+        let mut task = JoinSet::new();
         let metrics_source = Arc::clone(&diversion);
         task.spawn(async move {
             let own_id = handle.identity().node.0;
@@ -173,7 +173,8 @@ impl Api {
     #[must_use]
     pub fn with_locks(mut self, build: impl FnOnce(Services) -> Services) -> Self {
         let Services { election, lock, .. } = build(self.build_services(CallOrigin::Locks));
-        (self.extensions.election, self.extensions.lock) = (election, lock);
+        self.extensions.election = election;
+        self.extensions.lock = lock;
         self
     }
 

@@ -35,10 +35,8 @@ impl BackupSecrets {
         // certificates in this registry. So revoke each certificate that was issued before such a
         // newer revocation.
         for certificate in registry.certificates.iter_mut().filter(|entry| !entry.is_anonymous) {
-            let (revoked_in_secrets, revoked_in_registry) = (
-                self.revoked_users.get(&certificate.user),
-                registry.revoked_users.get(&certificate.user),
-            );
+            let revoked_in_secrets = self.revoked_users.get(&certificate.user);
+            let revoked_in_registry = registry.revoked_users.get(&certificate.user);
             let issued_at = certificate.expires - certificate.life_seconds;
             certificate.is_revoked |=
                 revoked_in_secrets > revoked_in_registry && revoked_in_secrets >= Some(&issued_at);

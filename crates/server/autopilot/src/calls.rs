@@ -119,8 +119,8 @@ impl Autopilot for Pilot {
     ) -> Result<pb::TokenCreateResponse, Status> {
         // Fail early if the cluster has no CA of its own.
         self.machine_dir()?;
-        let (secret, expires) =
-            (pki::new_secret(), unix_time_after(parse_lifetime(request.life_seconds)?));
+        let secret = pki::new_secret();
+        let expires = unix_time_after(parse_lifetime(request.life_seconds)?);
         let stored = message!(pb::Token { hash: pki::hash(&secret), expires: expires });
         let created = self.update_registry(|registry, members| {
             let ca_fingerprint = self.ca_state()?.fingerprint().map_err(Status::internal)?;

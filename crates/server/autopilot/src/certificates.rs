@@ -46,7 +46,8 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
         return pending().await;
     };
     let mut changes = pilot.map(|pilot| pilot.handle.cluster().watch_changes());
-    let (mut next_poll, mut last_error) = (Instant::now() + CHECK_INTERVAL, None);
+    let mut next_poll = Instant::now() + CHECK_INTERVAL;
+    let mut last_error = None;
     // Flags cannot change while the member runs, so they are recorded only once.
     let mut has_recorded_flags = false;
     loop {
@@ -216,7 +217,8 @@ async fn request_from_voters(
     directory: &MachineDir,
     config: &Config,
 ) -> Result<(), EnrolmentError> {
-    let (mut peers, own_url) = (directory.peers()?, directory.credential()?.peer_url);
+    let mut peers = directory.peers()?;
+    let own_url = directory.credential()?.peer_url;
     peers.retain(|url| url.as_str() != own_url);
     if peers.is_empty() && directory.keyring().is_ok_and(|keyring| keyring.is_complete()) {
         return Ok(());
@@ -251,8 +253,8 @@ fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), Enr
 /// Copies this machine's CA state to the registry if the registry's copy is outdated. That happens
 /// after a restore, or after an expired CA was replaced on this machine.
 async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
-    let (local_state, is_leader) =
-        (pilot.ca_state()?, pilot.handle.cluster().leader_status().ready);
+    let local_state = pilot.ca_state()?;
+    let is_leader = pilot.handle.cluster().leader_status().ready;
     let is_outdated = |registry: &Registry| match recorded_ca_state(registry) {
         None => local_state.version > 0,
         Some(recorded_state) => {

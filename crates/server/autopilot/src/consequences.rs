@@ -29,8 +29,8 @@ struct SettingsChange<'a> {
 /// Returns the consequences of `proposal`. Each description lists the affected members, unless all
 /// members are affected.
 pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<ConfigConsequence> {
-    let (mut members_by_consequence, mut targets) =
-        (BTreeMap::<_, Vec<String>>::new(), BTreeSet::new());
+    let mut members_by_consequence = BTreeMap::<_, Vec<String>>::new();
+    let mut targets = BTreeSet::new();
     let mut consequences = Vec::new();
     for (member, report) in &proposal.reports {
         let Ok(report) = report else {
@@ -106,8 +106,8 @@ impl SettingsChange<'_> {
 
     fn shorter_history(&self) -> Option<String> {
         const RETENTION: &str = "auto-compaction-retention";
-        let ([before, after], modes) =
-            (self.values(RETENTION), self.values("auto-compaction-mode"));
+        let [before, after] = self.values(RETENTION);
+        let modes = self.values("auto-compaction-mode");
         let keeps_less = match modes {
             _ if after == "0" => false,
             _ if before == "0" => true,

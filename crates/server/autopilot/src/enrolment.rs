@@ -153,7 +153,9 @@ pub async fn find_cluster(
     let fetch = |url| async move {
         enrolment_client(connector, url).send::<PublicClusterInfo>(CLUSTER_INFO_PATH, None).await
     };
-    let (mut matching, mut failures, mut foreign_count) = (Vec::new(), Vec::new(), 0);
+    let mut matching = Vec::new();
+    let mut failures = Vec::new();
+    let mut foreign_count = 0;
     for (url, response) in peers.iter().zip(join_all(peers.iter().map(fetch)).await) {
         match response {
             Ok(Ok(info))
@@ -200,10 +202,8 @@ pub async fn request_certificates(
     peers: &[Url],
     options: EnrolmentOptions,
 ) -> Result<EnrolledCluster, EnrolmentError> {
-    let (keys, applicant) = (
-        MachineKeys::generate()?,
-        MachineIdentity::new(directory, directory.credential()?, data_dir)?,
-    );
+    let keys = MachineKeys::generate()?;
+    let applicant = MachineIdentity::new(directory, directory.credential()?, data_dir)?;
     let body = to_json(&CertificateRequest { applicant, options, keys: keys.public() });
     let CertificateResponse { issued, facts: cluster_info } =
         send_to_any(directory, peers, CERTIFICATES_PATH, body).await?;
@@ -276,8 +276,8 @@ impl MachineIdentity {
     ) -> Result<Self, EnrolmentError> {
         let timeline = recorded_timeline(data_dir)
             .map_err(|reason| EnrolmentError::Unavailable(reason.to_string()))?;
-        let (cluster, proofs) =
-            (Lineage::read(data_dir).map(|lineage| lineage.cluster), directory.proofs(&credential));
+        let cluster = Lineage::read(data_dir).map(|lineage| lineage.cluster);
+        let proofs = directory.proofs(&credential);
         Ok(Self { credential, cluster, timeline, proofs })
     }
 
@@ -343,7 +343,8 @@ async fn send_to_any<T: DeserializeOwned>(
     body: String,
 ) -> Result<T, EnrolmentError> {
     let connector = enrolment_connector(Some(&directory.file(MachineDir::PEER_CA)));
-    let (mut failures, mut has_unknown_ca) = (Vec::new(), false);
+    let mut failures = Vec::new();
+    let mut has_unknown_ca = false;
     for url in peers.iter().filter(|url| url.is_secure()) {
         let reason = match enrolment_client(&connector, url).send(path, Some(body.clone())).await {
             Ok(Ok(response)) => return Ok(response),
@@ -377,10 +378,13 @@ async fn send_to_any<T: DeserializeOwned>(
 }
 
 async fn cluster_info(pilot: &Pilot) -> Result<PublicClusterInfo, Status> {
-    let (has_quorum, ca_state) = (pilot.has_quorum().await, pilot.ca_state()?);
+    let has_quorum = pilot.has_quorum().await;
+    let ca_state = pilot.ca_state()?;
     // The pair consists of the client CA and the peer CA.
-    let (peer_ca, fingerprints) = (ca_state.machine_signers()[1].clone(), ca_state.fingerprints());
-    let (lineage, revoked_serials) = (Lineage::of(pilot), machines::revoked_serials(pilot));
+    let peer_ca = ca_state.machine_signers()[1].clone();
+    let fingerprints = ca_state.fingerprints();
+    let lineage = Lineage::of(pilot);
+    let revoked_serials = machines::revoked_serials(pilot);
     Ok(PublicClusterInfo {
         authority: peer_ca,
         fingerprints,
@@ -427,7 +431,8 @@ async fn relocate(
 /// voter also receives the CA keys.
 async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResponse, Status> {
     let CertificateRequest { applicant, options, keys } = read_request(body).await?;
-    let (credential, token_secret) = (&applicant.credential, options.token_secret.as_deref());
+    let credential = &applicant.credential;
+    let token_secret = options.token_secret.as_deref();
     applicant.check_can_serve(pilot).await?;
     let profile = profile(pilot, options.sans.clone());
     if options.replaces {

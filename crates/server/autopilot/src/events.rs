@@ -35,7 +35,8 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
             Some((reporters, existing)) if !reporters.contains(&reporter) => {
                 reporters.push(reporter);
                 if event.is_firsthand {
-                    (existing.reason, existing.is_firsthand) = (event.reason, true);
+                    existing.reason = event.reason;
+                    existing.is_firsthand = true;
                 }
             }
             _ => merged.push((vec![reporter], event)),
@@ -47,7 +48,8 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
         pilot.registry_and_members().1.current.iter().map(|(id, entry)| (*id, entry.name.clone())),
     );
     for (id, name) in names.iter().filter(|(_, name)| !name.is_empty()) {
-        let (plain, named) = (format!("member {id}"), format!("member {id} ({name})"));
+        let plain = format!("member {id}");
+        let named = format!("member {id} ({name})");
         for text in events.iter_mut().flat_map(|event| [&mut event.text, &mut event.reason]) {
             *text = text.replace(&plain, &named);
         }

@@ -19,8 +19,8 @@ impl Pilot {
     /// Adds the earliest expiry time and the number of certificates that expire soon to `page`, for
     /// each kind of certificate in use.
     pub fn write_expiry_metrics(&self, page: &mut Page) {
-        let (tls_configs, now) =
-            ([&self.config.clients.tls, &self.config.peers.tls], unix_time_after(Duration::ZERO));
+        let tls_configs = [&self.config.clients.tls, &self.config.peers.tls];
+        let now = unix_time_after(Duration::ZERO);
         // Skip an unreadable file. The TLS listeners already log that error.
         let read = |file: &Path| ParsedCertificate::from_file(file).unwrap_or_default();
         let member_certificates = tls_configs

@@ -117,7 +117,8 @@ pub(crate) fn recipients(reports: &MemberReports) -> BTreeSet<String> {
 /// removed first: the cluster refuses to remove a running voter while it needs that voter for a
 /// quorum.
 fn lost_machines(pilot: &Pilot, names: &[String]) -> Result<Vec<Machine>, Status> {
-    let (registry, mut lost) = (pilot.registry_and_members().0, Vec::new());
+    let registry = pilot.registry_and_members().0;
+    let mut lost = Vec::new();
     let is_running = |machine: &Machine| !machine.is_revoked && pilot.is_connected(machine.member);
     for name in names {
         let ids =

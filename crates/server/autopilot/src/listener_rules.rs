@@ -33,7 +33,8 @@ pub fn watch_revocations(pilot: Pilot) -> impl Future<Output = ()> {
 pub fn apply_revocations(pilot: &Pilot) {
     // Without the lock, rules built from an older registry could overwrite newer ones.
     let _applying = pilot.runtime.applying_revocations.lock();
-    let ((registry, _), mut rules) = (pilot.registry_and_members(), RevocationRules::default());
+    let (registry, _) = pilot.registry_and_members();
+    let mut rules = RevocationRules::default();
     pilot.observe_registry(&registry);
     let revoked_machines = registry.machines.iter().filter(|entry| entry.is_revoked);
     let revoked_certificates = registry.certificates.iter().filter(|entry| entry.is_revoked);

@@ -24,7 +24,8 @@ use crate::pilot::{Pilot, unix_time_after};
 /// URL is updated, because a restored registry can have an outdated one.
 pub fn register(registry: &mut Registry, credential: &MachineCredential) {
     let hash = pki::hash(&credential.secret);
-    let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
+    let name = credential.name.clone();
+    let peer_url = credential.peer_url.clone();
     for other in registry.machines.iter_mut().filter(|entry| entry.hash != hash) {
         other.is_revoked |= other.peer_url == peer_url;
     }
@@ -44,7 +45,8 @@ pub fn register(registry: &mut Registry, credential: &MachineCredential) {
 pub fn adopt_ca_state(registry: &mut Registry, ca_state: &CaState) {
     let text = if ca_state.version > 0 { to_json(ca_state) } else { String::new() };
     if registry.ca_state != text {
-        (registry.ca_state, registry.tokens) = (text, Vec::new());
+        registry.ca_state = text;
+        registry.tokens = Vec::new();
     }
     registry
         .machines
@@ -129,8 +131,8 @@ pub(crate) async fn remove_replaced(
     credential: &MachineCredential,
     token_secret: Option<&str>,
 ) -> Result<(), Status> {
-    let ((registry, members), MachineCredential { name, peer_url, .. }) =
-        (pilot.registry_and_members(), credential);
+    let (registry, members) = pilot.registry_and_members();
+    let MachineCredential { name, peer_url, .. } = credential;
     if find(credential, &registry, &members)?.is_some() {
         return Ok(());
     }
@@ -182,7 +184,8 @@ pub(crate) async fn check_move(
 ) -> Result<bool, Status> {
     let (registry, members) = pilot.registry_and_members();
     let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
-    let (id, url) = (NodeId(machine.member), &credential.peer_url);
+    let id = NodeId(machine.member);
+    let url = &credential.peer_url;
     let mut valid =
         registry.machines.iter().filter(|candidate| is_valid(candidate, &registry, &members));
     if let Some(other) =
@@ -205,9 +208,11 @@ pub(crate) async fn set_address(
     pilot: &Pilot,
     credential: &MachineCredential,
 ) -> Result<(), Status> {
-    let ((registry, members), url) = (pilot.registry_and_members(), &credential.peer_url);
+    let (registry, members) = pilot.registry_and_members();
+    let url = &credential.peer_url;
     let machine = find(credential, &registry, &members)?.ok_or_else(unknown_machine)?;
-    let (id, peer_urls) = (NodeId(machine.member), vec![url.clone()]);
+    let id = NodeId(machine.member);
+    let peer_urls = vec![url.clone()];
     if members.current.get(&id).is_some_and(|member| member.peer_urls != peer_urls) {
         pilot
             .handle
@@ -228,7 +233,8 @@ pub(crate) async fn link_to_member(
     pilot: &Pilot,
     credential: &MachineCredential,
 ) -> Result<(), Status> {
-    let ((registry, _), own_id) = (pilot.registry_and_members(), pilot.handle.identity().node.0);
+    let (registry, _) = pilot.registry_and_members();
+    let own_id = pilot.handle.identity().node.0;
     let hash = pki::hash(&credential.secret);
     let Some(machine) = registry.machines.iter().find(|candidate| candidate.hash == hash) else {
         return Ok(());

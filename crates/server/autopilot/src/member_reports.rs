@@ -196,7 +196,8 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
     listener_rules::apply_revocations(pilot);
     let effective =
         pilot.effective_config().map_err(|reason| Status::internal(reason.to_string()))?;
-    let (settings, now_seconds) = (effective.live_settings(), unix_time_after(Duration::ZERO));
+    let settings = effective.live_settings();
+    let now_seconds = unix_time_after(Duration::ZERO);
     let mut report = MemberReport { settings, now_seconds, is_behind, ..MemberReport::default() };
     if let Some(proposed) = &report_request.proposed {
         report.objection = check_settings(pilot, &effective, proposed)
@@ -206,8 +207,9 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
         report.proposed = pilot.config_with(proposed.clone()).ok().map(|it| it.live_settings());
     }
     let Ok(directory) = pilot.machine_dir() else { return Ok(report) };
-    let (state, (registry, _), listeners) =
-        (pilot.ca_state()?, pilot.registry_and_members(), &pilot.listeners);
+    let state = pilot.ca_state()?;
+    let (registry, _) = pilot.registry_and_members();
+    let listeners = &pilot.listeners;
     let old_ca =
         state.next.as_ref().and_then(|_| bundle::parse(&state.current[0]).into_iter().next());
     let summarize = |certificate: &ParsedCertificate, user: String| {
@@ -280,7 +282,8 @@ async fn check_settings(
     proposed: &Variables,
 ) -> Result<(), UnusableSettings> {
     let next = pilot.config_with(proposed.clone())?;
-    let (before, after) = (current.live_settings(), next.live_settings());
+    let before = current.live_settings();
+    let after = next.live_settings();
     // `peek` reads a field of the applied state.
     let size = pilot.handle.keyspace().peek(|state| state.size());
     if let Some(quota) = next

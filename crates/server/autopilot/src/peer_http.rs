@@ -103,7 +103,8 @@ pub(crate) fn json_response(result: Result<impl Serialize, Status>) -> (StatusCo
 /// Returns a connector for enrolment connections, which trusts the CAs in the `trusted` file.
 /// Without a file, it accepts any server.
 pub(crate) fn enrolment_connector(trusted: Option<&Path>) -> Connector {
-    let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
+    let trusts_any_server = trusted.is_none();
+    let trusted = trusted.map(Path::to_owned);
     let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };
     Connector::new(&settings, &[ENROLMENT_ALPN])
         .with_connect_timeout(CONNECT_TIMEOUT)

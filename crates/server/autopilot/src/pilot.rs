@@ -100,7 +100,8 @@ impl Pilot {
         let directory = config.autopilot.machine_dir.clone().map(MachineDir);
         let machine_hash = directory
             .and_then(|machine_dir| Some(pki::hash(machine_dir.credential().ok()?.secret)));
-        let (id, started) = (pki::new_secret(), Instant::now());
+        let id = pki::new_secret();
+        let started = Instant::now();
         let runtime = Arc::new(RuntimeState {
             run_id: id,
             started,
@@ -170,7 +171,8 @@ impl Pilot {
     /// Returns the sorted peer URLs at which the cluster runs. This member's URLs come from its
     /// flags, because a cloned member is still registered with the URLs of the original.
     pub(crate) fn running_urls(&self) -> Vec<String> {
-        let (members, own_id) = (self.registry_and_members().1, self.handle.identity().node.0);
+        let members = self.registry_and_members().1;
+        let own_id = self.handle.identity().node.0;
         let others = members.current.values().filter(|member| member.id != own_id);
         let mut urls = self.config.peers.advertise_urls.to_strings();
         urls.extend(others.flat_map(|member| member.peer_urls.clone()));
@@ -368,7 +370,8 @@ pub fn profile(
     config: &Config,
     machine: &MachineCredential,
 ) -> Result<CertificateProfile, pki::Error> {
-    let (life, sans) = (config.autopilot.certificate_life, config.server_names(&machine.host()?));
+    let life = config.autopilot.certificate_life;
+    let sans = config.server_names(&machine.host()?);
     Ok(CertificateProfile { life, sans, has_unique_serials: false })
 }
 

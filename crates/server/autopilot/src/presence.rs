@@ -130,8 +130,8 @@ pub async fn discover(
     config: &Config,
     connector: &Connector,
 ) -> Result<DiscoveryRound, PeerLookupError> {
-    let (settings, time_limit) =
-        (&config.autopilot, 2 * config.raft.election_timeout + config.connect_timeout());
+    let settings = &config.autopilot;
+    let time_limit = 2 * config.raft.election_timeout + config.connect_timeout();
     let mut contacts = BTreeSet::from_iter(bootstrap_urls(config));
     if let Some(path) = &settings.machine_dir {
         contacts.extend(MachineDir(path.clone()).peers()?.iter().map(Url::to_string));
@@ -255,7 +255,8 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
     let Member { name, peer_urls, .. } = read_request(body).await?;
     let urls =
         Urls::parse(&peer_urls).map_err(|entry| Status::invalid_argument(entry.to_string()))?;
-    let (id, peer_urls) = (ids::bootstrap_member(&urls, &pki::new_secret()), urls.to_strings());
+    let id = ids::bootstrap_member(&urls, &pki::new_secret());
+    let peer_urls = urls.to_strings();
     let reject = |message: &str| Err(Status::failed_precondition(message));
     let checked = pilot.update_registry(|registry, members| {
         if !pilot.config.autopilot.is_on || registry.voters == 0 {
@@ -300,7 +301,8 @@ async fn add_learner(pilot: &Pilot, body: Body) -> Result<(), Status> {
 }
 
 fn own_member(config: &Config) -> Member {
-    let (name, peer_urls) = (config.name.clone(), config.peers.advertise_urls.to_strings());
+    let name = config.name.clone();
+    let peer_urls = config.peers.advertise_urls.to_strings();
     Member { id: 0, peer_urls, is_learner: false, name, client_urls: Vec::new() }
 }
 

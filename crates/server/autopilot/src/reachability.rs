@@ -67,8 +67,8 @@ pub async fn request_probes(
     let mut serving = JoinSet::new();
     for listener in listeners {
         listener.set_nonblocking(true)?;
-        let (listener, expected_banner) =
-            (tokio::net::TcpListener::from_std(listener)?, banner(new_credential));
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let expected_banner = banner(new_credential);
         serving.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 // Ignore write errors. A probing peer reports the failure itself, and other
@@ -94,14 +94,15 @@ pub async fn request_probes(
 
 /// Probes the ports of a known machine. This needs no quorum, so it also works for a forced move.
 pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<PortProbeResults, Status> {
-    let (new_credential, (registry, members)) =
-        (read_request::<MachineCredential>(body).await?, pilot.registry_and_members());
+    let new_credential = read_request::<MachineCredential>(body).await?;
+    let (registry, members) = pilot.registry_and_members();
     let machine = machines::find(&new_credential, &registry, &members)?
         .ok_or_else(machines::unknown_machine)?;
     let parse =
         |url: &str| url.parse::<Url>().map_err(|error| Status::invalid_argument(error.to_string()));
-    let (new_url, old_url, expected_banner) =
-        (parse(&new_credential.peer_url)?, parse(&machine.peer_url)?, banner(&new_credential));
+    let new_url = parse(&new_credential.peer_url)?;
+    let old_url = parse(&machine.peer_url)?;
+    let expected_banner = banner(&new_credential);
     // A machine's client port is one below its peer port.
     let (peer_port, client_port, former_client_port) = tokio::join!(
         probe_port(&new_url, new_url.port(), &expected_banner),

@@ -51,8 +51,8 @@ struct RevocationSelector<'a> {
 /// Revokes the certificates that match `name`, which is a user name or a serial number.
 pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport, Status> {
     let reports = collect_reports(pilot).await;
-    let (registry, can_revoke_unlisted) =
-        (pilot.registry_and_members().0, pilot.handle.cluster().can_revoke_unlisted());
+    let registry = pilot.registry_and_members().0;
+    let can_revoke_unlisted = pilot.handle.cluster().can_revoke_unlisted();
     let selector = RevocationSelector::new(pilot, &registry, name);
     let owns_serial = |it: &Machine| selector.serial.starts_with(&pki::serial_prefix(&it.hash));
     let machine = registry.machines.iter().find(|it| owns_serial(it));
@@ -83,7 +83,8 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
         }
         // The certificate may have been issued after the backup that this cluster was restored
         // from. Add a placeholder record without a user.
-        let (serial, expires) = (selector.serial.clone(), unix_time_after(pki::LIFETIME_MAX));
+        let serial = selector.serial.clone();
+        let expires = unix_time_after(pki::LIFETIME_MAX);
         let placeholder = message!(Certificate { serial: serial, expires: expires });
         unlisted.extend(can_revoke_unlisted.then_some(placeholder));
     }
@@ -246,7 +247,8 @@ fn remaining_access_warnings(
     selector: &RevocationSelector<'_>,
     revoked: &[Certificate],
 ) -> Vec<String> {
-    let (mut warnings, now) = (Vec::new(), unix_time_after(Duration::ZERO));
+    let mut warnings = Vec::new();
+    let now = unix_time_after(Duration::ZERO);
     for user in BTreeSet::from_iter(revoked.iter().map(|certificate| &certificate.user)) {
         let valid = registry
             .certificates

@@ -52,7 +52,8 @@ pub(crate) async fn rotate(
     // This also catches up with the leader, so the keyring is read again afterward.
     pilot.require_shared_settings().await?;
     let keyring = pilot.keyring()?;
-    let (state, reject) = (&keyring.state, |reason| Err(Status::invalid_argument(reason)));
+    let state = &keyring.state;
+    let reject = |reason| Err(Status::invalid_argument(reason));
     let provided = bundle::parse(&request.certificate_pem);
     let is_same_ca = provided.is_empty()
         || bundle::parse(&state.newest()[0]).first().is_some_and(|ca| provided.contains(ca));
@@ -147,7 +148,8 @@ async fn start(
     }
     let leaks = ReportedLeaks::from_request(pilot, request).await?;
     let CaRotateRequest { certificate_pem, key_pem, .. } = request;
-    let (state, directory) = (&current.state, pilot.machine_dir()?);
+    let state = &current.state;
+    let directory = pilot.machine_dir()?;
     let prepare = || -> Result<Keyring, UnusableCa> {
         let is_provided = !certificate_pem.is_empty() || !key_pem.is_empty();
         if !is_provided && pki::is_external_ca(&state.current[0]) && !request.force {
@@ -159,7 +161,8 @@ async fn start(
         let next = Keyring::from(SigningCas::generate(client_ca)?);
         let started = state.start_rotation(next.state.current.clone());
         started.start_reissuing().finish_rotation(BTreeSet::new()).check_not_retired()?;
-        let (config, credential_template) = (pilot.effective_config()?, directory.credential()?);
+        let config = pilot.effective_config()?;
+        let credential_template = directory.credential()?;
         // The new CA's name constraints must allow the addresses of all machines.
         let is_staying =
             |candidate: &&Machine| !candidate.is_revoked && !leaks.machines.contains(candidate);
@@ -215,8 +218,8 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
              them out:{lines}"
         )));
     }
-    let (is_final_step, new_ca_id) =
-        (state.phase == RotationPhase::Reissuing, signing_ca_id(state)?);
+    let is_final_step = state.phase == RotationPhase::Reissuing;
+    let new_ca_id = signing_ca_id(state)?;
     let next = if is_final_step { final_state(state, &reports) } else { state.start_reissuing() };
     // The bundle also has the CAs that an operator has appended.
     let bundle_file = pilot.machine_dir()?.file(MachineDir::CLIENT_CA);
@@ -260,7 +263,8 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
                    --force locks it out until it joins with a new token";
         return Err(Status::aborted(format!("member {} {reason}", label(member))));
     }
-    let (new_ca_id, mut next) = (signing_ca_id(state)?, final_state(state, &reports));
+    let new_ca_id = signing_ca_id(state)?;
+    let mut next = final_state(state, &reports);
     next.spared_keys.extend(state.spared_keys.clone());
     let change = |registry: &mut Registry| {
         if let Some(certificate) =
@@ -419,7 +423,8 @@ fn status_response(
         {
             add("member", &machine.name, "is absent; start or remove it", true);
         }
-        let (new_ca_id, now) = (signing_ca_id(state)?, unix_time_after(Duration::ZERO));
+        let new_ca_id = signing_ca_id(state)?;
+        let now = unix_time_after(Duration::ZERO);
         for user in registry
             .certificates_in_use()
             .filter(|entry| entry.ca != new_ca_id && entry.expires > now)
@@ -440,7 +445,8 @@ fn status_response(
 /// Returns the open client connections that use a certificate from the old CA, or that have only
 /// verified the old server certificate.
 fn dependent_connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
-    let (is_final_step, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
+    let is_final_step = state.phase == RotationPhase::Reissuing;
+    let mut dependents = Vec::new();
     for (member, report) in
         reports.iter().filter_map(|(entry, report)| Some((entry, report.as_ref().ok()?)))
     {
@@ -474,7 +480,8 @@ mod tests {
     #[test]
     fn a_revoked_name_is_forgotten_only_if_it_predates_all_trusted_cas() {
         let [new_ca, _] = Keyring::from(SigningCas::generate(None).unwrap()).state.current;
-        let (mut registry, now) = (Registry::default(), unix_time_after(Duration::ZERO));
+        let mut registry = Registry::default();
+        let now = unix_time_after(Duration::ZERO);
         assert!(
             registry.revoke_user("before", now - 86_400) && registry.revoke_user("during", now)
         );

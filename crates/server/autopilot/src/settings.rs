@@ -228,7 +228,8 @@ fn apply_request(
     current: &Variables,
     request: &ConfigSetRequest,
 ) -> Result<Variables, SettingsEditError> {
-    let ([mode, retention], mut changed) = (COMPACTION_SETTINGS, request.set.clone());
+    let [mode, retention] = COMPACTION_SETTINGS;
+    let mut changed = request.set.clone();
     base.check_live_names(request.unset.iter())?;
     let is_unset = |name: &str| request.unset.iter().any(|unset_name| unset_name == name);
     let mut next = current.clone();

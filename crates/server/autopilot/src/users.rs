@@ -36,7 +36,8 @@ pub(crate) async fn issue(
     if !request.confirms.is_empty() {
         return confirm(pilot, &request.confirms).await;
     }
-    let (name, lifetime) = (&request.user, parse_lifetime(request.life_seconds)?);
+    let name = &request.user;
+    let lifetime = parse_lifetime(request.life_seconds)?;
     if !(1..=USER_BYTES_MAX).contains(&name.len()) {
         return Err(Status::invalid_argument(format!("a user needs 1 to {USER_BYTES_MAX} bytes")));
     }
@@ -51,7 +52,8 @@ pub(crate) async fn issue(
     let previous = bundle::parse(&request.former_pem).into_iter().next();
     let issued = pilot.update_registry(|registry, _| {
         let keyring = pilot.complete_keyring()?;
-        let (ca_state, ca_id) = (&keyring.state, signing_ca_id(&keyring.state)?);
+        let ca_state = &keyring.state;
+        let ca_id = signing_ca_id(&keyring.state)?;
         let mut response = message!(CertIssueResponse {
             authority_pem: ca_state.client_bundle(),
             retired_pem: ca_state.retired_bundle()
@@ -128,15 +130,19 @@ pub(crate) fn ca_expiries(registry: &Registry, ca_state: &CaState) -> BTreeMap<S
 /// Fails unless the registry has space to renew every certificate in use, during the rotation that
 /// `ca_state` describes.
 pub(crate) fn check_space_to_rotate(registry: &Registry, ca_state: &CaState) -> Result<(), Status> {
-    let (ca_id, in_use) = (signing_ca_id(ca_state)?, serials_in_use(registry));
+    let ca_id = signing_ca_id(ca_state)?;
+    let in_use = serials_in_use(registry);
     let mut renewed = registry.clone();
     renewed.ca_state = to_json(ca_state);
     for old in
         registry.certificates.iter().filter(|certificate| in_use.contains(&certificate.serial))
     {
-        let (serial, replaces) = (pki::new_user_serial(), old.serial.clone());
+        let serial = pki::new_user_serial();
+        let replaces = old.serial.clone();
         let mut new = old.clone();
-        (new.serial, new.replaces, new.ca) = (serial, replaces, ca_id.clone());
+        new.serial = serial;
+        new.replaces = replaces;
+        new.ca = ca_id.clone();
         renewed.certificates.push(new);
     }
     enforce_size_limit(&mut renewed, &ca_id).map_err(|_| {
@@ -209,7 +215,8 @@ fn renewable_record(
     previous: &ParsedCertificate,
     user: &str,
 ) -> Result<Certificate, Status> {
-    let (serial, name) = (previous.serial(), previous.names().common_name);
+    let serial = previous.serial();
+    let name = previous.names().common_name;
     let is_issued_by =
         |[chain, _]: &pki::CaPair| previous.verify(&bundle::parse(chain), None).is_ok();
     let reason = match registry.certificates.iter().find(|certificate| certificate.serial == serial)
@@ -256,10 +263,12 @@ mod tests {
     #[test]
     fn a_rotation_starts_only_if_each_certificate_can_be_renewed() {
         let [old, new] = [(); 2].map(|()| Keyring::from(SigningCas::generate(None).unwrap()).state);
-        let (started, mut registry) = (old.start_rotation(new.current), Registry::default());
+        let started = old.start_rotation(new.current);
+        let mut registry = Registry::default();
         // Anonymous certificates have no common name, so each needs its record to be revocable.
         let certificate = |number: usize| {
-            let (serial, user) = (pki::new_user_serial(), format!("{number:064}"));
+            let serial = pki::new_user_serial();
+            let user = format!("{number:064}");
             message!(Certificate { serial: serial, user: user, is_anonymous: true })
         };
         registry.certificates.extend((0..500).map(certificate));

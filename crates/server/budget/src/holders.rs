@@ -171,8 +171,8 @@ impl Holder {
         if unread.load(Relaxed) == bytes {
             return;
         }
-        let (previous_bytes, bytes_max) =
-            (unread.swap(bytes, Relaxed), memory.shares().work / UNREAD_DIVISOR);
+        let previous_bytes = unread.swap(bytes, Relaxed);
+        let bytes_max = memory.shares().work / UNREAD_DIVISOR;
         if bytes < previous_bytes {
             connections.unread.fetch_sub(previous_bytes - bytes, Relaxed);
         } else if connections.unread.fetch_add(bytes - previous_bytes, Relaxed)

@@ -520,15 +520,16 @@ impl BudgetState {
     /// Returns whether a pool may grow to `bytes`. Threads that take from different pools
     /// concurrently can exceed the budget by one grant each.
     fn fits(&self, pool: GrantPool, bytes: usize) -> bool {
-        let (reserve, work) = (self.reserve(), self.shares.work);
+        let reserve = self.reserve();
+        let work = self.shares.work;
         if matches!(pool, GrantPool::Small | GrantPool::Queued) && bytes <= reserve {
             return true;
         }
         let size = |other_pool: GrantPool| {
             if other_pool == pool { bytes } else { self.pools[other_pool as usize].load(SeqCst) }
         };
-        let (small, queued) =
-            (size(GrantPool::Small).max(reserve), size(GrantPool::Queued).max(reserve));
+        let small = size(GrantPool::Small).max(reserve);
+        let queued = size(GrantPool::Queued).max(reserve);
         queued <= self.queued_max()
             && small + queued + size(GrantPool::Large) + size(GrantPool::Unreserved)
                 <= work + self.long_lived_excess()

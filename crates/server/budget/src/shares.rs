@@ -52,11 +52,13 @@ impl Shares {
         let limit = limit.min(usize::MAX / 4);
         let share = |divisor: usize, max_mib: usize| (limit / divisor).min(max_mib << 20);
         let for_caches = caches_limit.min(limit as u64);
-        let (engine_cache, memtables) = (for_caches as usize / 12, share(8, 128));
+        let engine_cache = for_caches as usize / 12;
+        let memtables = share(8, 128);
         let full_mib = (LIMIT_BYTES_MIN >> 20) as usize;
         let scaled = |bytes: usize| bytes / full_mib * full_mib.min(limit >> 20);
         let heads = scaled(HEAD_CACHE_BYTES) << (for_caches / DEFAULT_CACHES_LIMIT).max(1).ilog2();
-        let (watch_ring, log) = (share(64, 16), share(8, 512));
+        let watch_ring = share(64, 16);
+        let log = share(8, 512);
         let fixed =
             scaled(PROCESS_OVERHEAD_BYTES) + engine_cache + memtables + heads + watch_ring + log;
         Self { engine_cache, memtables, heads, watch_ring, log, work: limit / 5 * 4 - fixed }

@@ -139,8 +139,8 @@ impl Config {
         let form = "in the format \"host:port\", \"unix:/path/to/socket\" or \
                     \"unixs:/path/to/socket\"";
         check_hosts("--advertise-client-urls", form, &self.clients.advertise_urls)?;
-        let (heartbeat_ms, election_ms) =
-            (millis(self.raft.heartbeat), millis(self.raft.election_timeout));
+        let heartbeat_ms = millis(self.raft.heartbeat);
+        let election_ms = millis(self.raft.election_timeout);
         if heartbeat_ms == 0 {
             return Err(BadConfig::NotPositive("--heartbeat-interval"));
         }
@@ -292,7 +292,8 @@ fn infer_local_address(advertised: &Urls) -> Option<IpAddr> {
 fn check_hosts(flag: &'static str, form: &'static str, urls: &Urls) -> Result<(), BadConfig> {
     match urls.iter().find(|url| !url.is_unix() && url.host().is_empty()) {
         Some(url) => {
-            let (urls, url) = (urls.to_string(), url.to_string());
+            let urls = urls.to_string();
+            let url = url.to_string();
             Err(BadConfig::AdvertiseHost { flag, form, urls, url })
         }
         None => Ok(()),

@@ -209,7 +209,8 @@ impl ConfigFile {
         section: &ConfigFileSection,
         value: Yaml,
     ) -> Result<(), ConfigFileError> {
-        let (name, go_type) = (section.name, section.go_type);
+        let name = section.name;
+        let go_type = section.go_type;
         let embedded_struct = if name.ends_with("-security") { "configJSON" } else { "Config" };
         let entries = match value {
             Yaml::Map(entries) => entries,

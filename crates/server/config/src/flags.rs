@@ -216,7 +216,8 @@ impl RawSettings {
         mut notices: Vec<StartupNotice>,
     ) -> Result<Self, FlagParseError> {
         notices.extend(file.unknown.into_iter().map(StartupNotice::UnknownKey));
-        let (client_common_names, lists) = (file.client_common_names, file.lists);
+        let client_common_names = file.client_common_names;
+        let lists = file.lists;
         let mut settings = Self { client_common_names, lists, notices, ..Self::defaults() };
         // Apply legacy keys first, so that their replacements take precedence.
         for (legacy, text) in file.legacy {
@@ -447,8 +448,8 @@ impl RawSettings {
         ] {
             let base_flag = if self.is_set_explicitly(advertise) { advertise } else { listen };
             let Some(origin) = self.sources.get(base_flag).copied() else { continue };
-            let (listen_urls, bootstrap_urls) =
-                (self.urls(base_flag), self.urls_if_any("autopilot-founders"));
+            let listen_urls = self.urls(base_flag);
+            let bootstrap_urls = self.urls_if_any("autopilot-founders");
             let urls = bootstrap_urls.and_then(|bootstrap_urls| {
                 urls_like_bootstrap_members(&listen_urls, &bootstrap_urls, &host_name())
             });
@@ -472,7 +473,8 @@ impl RawSettings {
         text: &str,
         source: SettingSource,
     ) -> Result<(), ValueError> {
-        let (name, value) = (legacy.name(), legacy.translate(text));
+        let name = legacy.name();
+        let value = legacy.translate(text);
         self.set(find(legacy.flag).expect("the tables name flags that exist"), &value, source)?;
         let setting = source.describe(&name);
         let replacement = format!("--{}={value}", legacy.flag);

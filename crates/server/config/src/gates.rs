@@ -81,7 +81,8 @@ impl FeatureGates {
             let Some((name, value)) = item.split_once('=') else {
                 return Err(GateError::MissingValue { item: item.trim().to_string() });
             };
-            let (name, value) = (name.trim(), value.trim());
+            let name = name.trim();
+            let value = value.trim();
             let on = go::parse_bool(value).map_err(|error| GateError::InvalidValue {
                 name: name.to_string(),
                 value: value.to_string(),

@@ -71,7 +71,8 @@ impl Config {
         &self,
         changes: &BTreeMap<String, String>,
     ) -> Result<Self, SharedSettingError> {
-        let (mut values, mut config) = (self.live_settings(), self.clone());
+        let mut values = self.live_settings();
+        let mut config = self.clone();
         if changes.is_empty() {
             return Ok(config);
         }
@@ -84,7 +85,8 @@ impl Config {
         config.keyspace.quota_bytes = quota(settings.int("quota-backend-bytes"));
         config.keyspace.auto_compaction = AutoCompaction::from_settings(&settings)?;
         let AutopilotConfig { backups, sans, .. } = AutopilotConfig::parse_flags(&settings)?;
-        (config.autopilot.backups, config.autopilot.sans) = (backups, sans);
+        config.autopilot.backups = backups;
+        config.autopilot.sans = sans;
         Ok(config)
     }
 

@@ -120,7 +120,8 @@ impl LogLevel {
 impl Default for LogConfig {
     /// Returns the settings that apply if no logging flag is set.
     fn default() -> Self {
-        let (level, format) = (LogLevel::Info, LogFormat::Json);
+        let level = LogLevel::Info;
+        let format = LogFormat::Json;
         Self { level, format, outputs: vec![LogOutput::Stderr], rotation: None }
     }
 }

@@ -8,7 +8,8 @@ use crate::{BadConfig, RawSettings};
 
 /// Reads the TLS versions and cipher suites, which apply to both clients and peers.
 pub(crate) fn protocol(settings: &RawSettings) -> Result<Protocol, BadConfig> {
-    let (min, max) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
+    let min = settings.text("tls-min-version");
+    let max = settings.text("tls-max-version");
     Protocol::of(min, max, &list(settings, "cipher-suites")).map_err(BadConfig::TlsProtocol)
 }
 

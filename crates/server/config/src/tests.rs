@@ -193,7 +193,8 @@ fn keepalive_settings_follow_grpc_go() {
 #[test]
 fn compaction_retention_accepts_hours_durations_and_revisions() {
     use AutoCompaction::{Periodic, Revision};
-    let (hour, none) = (Duration::from_secs(3_600), Duration::ZERO);
+    let hour = Duration::from_secs(3_600);
+    let none = Duration::ZERO;
     for (mode, retention, compaction, logged) in [
         ("periodic", "", Periodic(none), "0s"),
         ("periodic", "0", Periodic(none), "0s"),

@@ -193,7 +193,8 @@ impl StoppedMember {
             Some(separate) => (separate, None),
             None => (root.to_owned(), wal_dir),
         };
-        let (member, names) = (root.join("member"), StoreNames::of(&root)?);
+        let member = root.join("member");
+        let names = StoreNames::of(&root)?;
         let log = wal_dir.map_or_else(|| member.join(log_dir_name(&names.log)), Path::to_owned);
         separate_dir::check_log(&member, &member.join(log_dir_name(&names.log)), &log)?;
         Ok(Self {
@@ -242,7 +243,8 @@ impl StoppedMember {
         on_progress: ProgressFn<'_>,
     ) -> Result<(Opened, Arc<dyn Backend>), Error> {
         let (opened_log, backend) = self.open_copy_unchecked(source, target, on_progress)?;
-        let (synced, last) = (self.high_water_mark()?, opened_log.last.index);
+        let synced = self.high_water_mark()?;
+        let last = opened_log.last.index;
         if last < synced {
             return Err(Error::DataDir(StopReason::StaleLog { synced, last }.to_string()));
         }
@@ -267,7 +269,8 @@ impl StoppedMember {
     /// Checks that the member that wrote the log belongs to the engine's cluster. Call this after
     /// the log has been applied.
     pub(crate) fn check_log_owner(&self, owner: Identity, machine: &Machine) -> Result<(), Error> {
-        let (members, id) = (&machine.published().members, owner.node);
+        let members = &machine.published().members;
+        let id = owner.node;
         let is_known = members.current.contains_key(&id) || members.removed.contains(&id);
         if is_known || members.current.is_empty() || self.stores.names.uses_journal() {
             return Ok(());

@@ -99,7 +99,8 @@ impl DataDir {
         let member = location.root.join("member");
         let default_log_dir = || member.join(log_dir_name(&stores.names.log));
         let log = location.wal_dir.map_or_else(default_log_dir, Path::to_path_buf);
-        let (engine, spool) = (member.join(&stores.names.engine), member.join("spool"));
+        let engine = member.join(&stores.names.engine);
+        let spool = member.join("spool");
         Self {
             member,
             log,

@@ -67,7 +67,8 @@ impl TargetDir {
         let dir_lock = lock_dir(root)?;
         // Another process may have finished the directory before this one got the lock.
         check_available()?;
-        let (member, scratch) = (root.join("member"), root.join(SCRATCH));
+        let member = root.join("member");
+        let scratch = root.join(SCRATCH);
         let target = Self { root: root.to_owned(), member, scratch, root_existed, _lock: dir_lock };
         target.undo_on_error(|| {
             create_dirs(&target.member)?;
@@ -197,7 +198,8 @@ fn check_outside_source(root: &Path, source: &Path) -> Result<(), Error> {
     let ancestor =
         canonical(&ancestor).map_err(|error| io_error("resolving", &ancestor, &error))?;
     if ancestor.starts_with(&source) {
-        let (root, source) = (root.display(), source.display());
+        let root = root.display();
+        let source = source.display();
         return Err(Error::DataDir(format!(
             "{root} is inside the source {source}: choose an output directory outside it"
         )));

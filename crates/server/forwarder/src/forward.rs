@@ -253,8 +253,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_is_forwarded_after_the_client_half_closes() {
-        let (own_address, unreachable, reachable) =
-            (free_address(), free_address(), free_address());
+        let own_address = free_address();
+        let unreachable = free_address();
+        let reachable = free_address();
         let listener = TcpListener::bind(&reachable).await.unwrap();
         let stop = watch::Sender::new(false);
         let serving = start(config(&own_address, &[&unreachable, &reachable]), stop.subscribe())
@@ -279,7 +280,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_gateway_needs_an_endpoint_other_than_itself() {
-        let (own_address, stop) = (free_address(), watch::Sender::new(false));
+        let own_address = free_address();
+        let stop = watch::Sender::new(false);
         let result = start(config(&own_address, &[&own_address]), stop.subscribe()).await;
         assert!(matches!(result, Err(Error::Loop { .. })));
         let result = start(config(&own_address, &[]), stop.subscribe()).await;

@@ -24,7 +24,8 @@ pub fn data_extent(
     index: Index,
 ) -> Result<DataExtent, ReadError> {
     let (first_index, last_index) = log.bounds();
-    let (mut last_term, mut unapplied_writes) = (state.applied.term, 0);
+    let mut last_term = state.applied.term;
+    let mut unapplied_writes = 0;
     for_each_unapplied(state, log, |entry| {
         unapplied_writes += u64::from(can_change_keys(entry));
         last_term = entry.term;
@@ -48,7 +49,8 @@ pub(crate) fn logged_memberships(
     log: &dyn LogReader,
     learners_max: usize,
 ) -> Result<Vec<Arc<Members>>, ReadError> {
-    let (mut memberships, mut members) = (vec![Arc::clone(&state.members)], state.members.clone());
+    let mut memberships = vec![Arc::clone(&state.members)];
+    let mut members = state.members.clone();
     for_each_unapplied(state, log, |entry| {
         if entry.kind != EntryKind::Normal {
             members = predict_members(state, Arc::clone(&members), entry, learners_max);
@@ -63,7 +65,8 @@ fn for_each_unapplied(
     log: &dyn LogReader,
     mut visit: impl FnMut(&Entry),
 ) -> Result<(), ReadError> {
-    let (mut index, (_, last_index)) = (state.applied.index, log.bounds());
+    let mut index = state.applied.index;
+    let (_, last_index) = log.bounds();
     while index < last_index {
         for entry in log.read(index.next(), last_index, READ_BYTES_MAX)? {
             visit(&entry);

@@ -233,7 +233,8 @@ impl MemberHandle {
         let mut published = self.member.latest.watch_published();
         // The watch channel stays open after the member has stopped, because this handle owns the
         // sender. The wait must therefore also end on shutdown.
-        let (node, Config { name, client_urls, .. }) = (self.identity().node, self.config());
+        let node = self.identity().node;
+        let Config { name, client_urls, .. } = self.config();
         let is_listed = async {
             published
                 .wait_for(|state| is_published(state, node, name, client_urls))
@@ -266,7 +267,8 @@ impl MemberHandle {
         if self.cluster().peek(|state| state.level < Level::BACKUPS) {
             return;
         }
-        let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
+        let action = AlarmAction::Deactivate.into();
+        let alarm = AlarmType::Corrupt.into();
         let alarm_request = AlarmRequest { action, member_id: self.identity().node.0, alarm };
         let result = self
             .keyspace

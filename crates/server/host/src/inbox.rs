@@ -155,7 +155,8 @@ impl Sink for Inbox {
         if header.starts_with(ETCD_SNAPSHOT) {
             return member.install_from_etcd(from, &header, source);
         }
-        let (started, metrics) = (Instant::now(), &member.metrics);
+        let started = Instant::now();
+        let metrics = &member.metrics;
         metrics.snapshots_received.begin(from);
         // An image is a copy of the engine's files. Any other snapshot is a stream of records.
         let received = if ImageSnapshots::is_image(&header) {

@@ -97,7 +97,8 @@ impl LatestState {
         let mut history = ClusterHistory::default();
         history.set_learners(Instant::now(), &published.conf_state.learners);
         let is_out_of_service = AtomicBool::new(published.out_of_service().is_some());
-        let (status, published) = (watch::Sender::new(status), watch::Sender::new(published));
+        let status = watch::Sender::new(status);
+        let published = watch::Sender::new(published);
         Self {
             identity,
             policy: HostConsensusPolicy::of(journal.as_ref()),
@@ -233,7 +234,8 @@ impl LatestState {
                         new_leader,
                         &self.published().registry().drained,
                     );
-                    let (now, is_new_leader) = (Instant::now(), leader != leadership.leader);
+                    let now = Instant::now();
+                    let is_new_leader = leader != leadership.leader;
                     // The first leader after startup does not count as a recent leader change.
                     if is_new_leader && status.changes > 0 {
                         self.history.lock().note_leader_change(now);

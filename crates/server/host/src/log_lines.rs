@@ -43,7 +43,8 @@ pub(crate) fn log_startup(latest: &LatestState, quota_bytes: Option<u64>) {
         ),
         None => info!("quota-name" = "v3-applier", "disabled backend quota"),
     }
-    let (node, version) = (latest.identity.node, published.cluster_version);
+    let node = latest.identity.node;
+    let version = published.cluster_version;
     info!(
         "local-member-id" = %node,
         "local-server-version" = ETCD_VERSION,
@@ -158,9 +159,11 @@ fn log_alarm_changes(previous: &Alarms, current: &Alarms) {
     if previous == current {
         return;
     }
-    let (previous, current) = (previous.of(AlarmType::None), current.of(AlarmType::None));
+    let previous = previous.of(AlarmType::None);
+    let current = current.of(AlarmType::None);
     let log = |alarm: &AlarmMember, message: &str| {
-        let (kind, member) = (alarm.alarm().as_str_name(), NodeId(alarm.member_id));
+        let kind = alarm.alarm().as_str_name();
+        let member = NodeId(alarm.member_id);
         warn!("alarm" = kind, "from" = %member, "{message}");
     };
     for alarm in current.iter().filter(|alarm| !previous.contains(alarm)) {
@@ -175,7 +178,8 @@ fn log_alarm_changes(previous: &Alarms, current: &Alarms) {
 /// mixed mode, service status and command level (the set of enabled replicated features).
 pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
     let previous = latest.published();
-    let (cluster, node) = (latest.identity.cluster, latest.identity.node);
+    let cluster = latest.identity.cluster;
+    let node = latest.identity.node;
     match (previous.cluster_version, published.cluster_version) {
         (None, Some(version)) => info!(
             "cluster-id" = %cluster,
@@ -212,7 +216,8 @@ pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
     if previous.out_of_service() != published.out_of_service() {
         log_service_status(node, published);
     }
-    let (Level(from), Level(to)) = (previous.level, published.level);
+    let Level(from) = previous.level;
+    let Level(to) = published.level;
     // The level falls only when the cluster becomes a mixed cluster, which is logged above.
     if from < to {
         info!(

@@ -70,7 +70,8 @@ impl MetricsCollector {
 
     /// Adds the member's identity, role and version, and the cluster's version and alarms.
     fn add_member_status(&self, page: &mut Page, published: &Published) {
-        let (status, node) = (self.latest.leader_status(), self.latest.identity.node);
+        let status = self.latest.leader_status();
+        let node = self.latest.identity.node;
         page.add("etcd_server_has_leader", &[], status.leadership.leader.is_some());
         page.add("etcd_server_is_leader", &[], status.leadership.leader == Some(node));
         let is_learner = published.conf_state.learners.contains(&node);
@@ -106,7 +107,8 @@ impl MetricsCollector {
     }
 
     fn add_storage(&self, page: &mut Page, published: &Published) {
-        let (in_use, engine) = (published.size(), self.stores.stats());
+        let in_use = published.size();
+        let engine = self.stores.stats();
         page.add("etcdd_engine_disk_bytes", &[], engine.disk_bytes);
         page.add("etcdd_engine_live_bytes", &[], engine.live_bytes);
         page.add("etcdd_engine_memory_bytes", &[], engine.memory_bytes);
@@ -167,7 +169,8 @@ impl MetricsCollector {
                 transport.is_inbound_only(*id),
             );
             let Some(traffic) = transport.traffic(*id) else { continue };
-            let (to, from) = ([("To", &*peer)], [("From", &*peer)]);
+            let to = [("To", &*peer)];
+            let from = [("From", &*peer)];
             page.add("etcd_network_peer_sent_bytes_total", &to, traffic.sent_bytes);
             page.add("etcd_network_peer_sent_failures_total", &to, traffic.send_failures);
             page.add("etcd_network_peer_received_bytes_total", &from, traffic.received_bytes);

@@ -220,7 +220,8 @@ impl Metrics {
                 }
             }
         }
-        let (keyspace, operations) = (&self.keyspace, &stats.operations);
+        let keyspace = &self.keyspace;
+        let operations = &stats.operations;
         let leases = &self.leases;
         for (counter, count) in [
             (&keyspace.puts, operations.puts),

@@ -70,8 +70,9 @@ impl OfflineRepairDriver {
         scratch: &Scratch,
         config: state::Config,
     ) -> Result<Marker, RepairError> {
-        let (clock, mut tasks, mut last_contact) =
-            (Clock::start(), RepairTasks::new(), self.last_contact.subscribe());
+        let clock = Clock::start();
+        let mut tasks = RepairTasks::new();
+        let mut last_contact = self.last_contact.subscribe();
         let mut repair = OfflineRepair::new(clock.now(), config.node, entropy());
         last_contact.mark_changed();
         loop {

@@ -179,7 +179,8 @@ impl PeerNetwork {
     /// Updates the transport from the applied state `published`: passes on a changed local status,
     /// and members that were added, removed or have new URLs.
     pub(crate) fn update(&self, published: &Published) {
-        let (members, local_status) = (&published.members, local_status(published));
+        let members = &published.members;
+        let local_status = local_status(published);
         let mut transport_state = self.transport_state.lock();
         if transport_state.local_status != local_status {
             self.set_local_status(&mut transport_state, local_status);

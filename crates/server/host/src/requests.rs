@@ -136,7 +136,8 @@ impl LocalRequests {
         allowed_leader: AllowedLeader,
         quota: Option<StorageQuota>,
     ) -> impl Future<Output = Result<Outcome, WriteError>> + Send {
-        let (needed_level, kind) = (required_level(&command), CommandKind::of(&command));
+        let needed_level = required_level(&command);
+        let kind = CommandKind::of(&command);
         let admission_result = self.latest.peek(|state| {
             let has_level = needed_level.max(Level::IMPORTED) <= state.level;
             has_level.then(|| self.check_proposal(state, &command, quota))

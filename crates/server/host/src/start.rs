@@ -148,8 +148,10 @@ fn launch(
     let pace = Arc::new(Pace::new(config.upkeep_slowdown));
     backend.set_pacer(pace.clone());
     let identity = opened.identity;
-    (config.consensus.id, config.consensus.seed) = (identity.node, entropy());
-    (config.state.node, config.watch.seed) = (identity.node, entropy());
+    config.consensus.id = identity.node;
+    config.consensus.seed = entropy();
+    config.state.node = identity.node;
+    config.watch.seed = entropy();
     let (spool, installing_index) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(|error| io_failure("opening the folder for snapshots", &error))?;
     let (machine, consensus_start) =
@@ -292,7 +294,8 @@ fn check_high_water_mark(
     if config.force_new_cluster {
         mark.reset().map_err(Fault::from)?;
     }
-    let (synced, last) = (Index(mark.read().map_err(Fault::from)?), log.last.index);
+    let synced = Index(mark.read().map_err(Fault::from)?);
+    let last = log.last.index;
     if last < synced {
         return Err(StopReason::StaleLog { synced, last });
     }

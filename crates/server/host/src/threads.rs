@@ -44,7 +44,8 @@ pub(crate) struct MemberThreads {
 
 impl MemberThreads {
     pub(crate) fn start(effects: &Arc<EffectExecutor>, space: SpaceMonitor) -> Self {
-        let (hashes, reads) = (Arc::clone(&effects.hashes), Arc::clone(&effects.reads));
+        let hashes = Arc::clone(&effects.hashes);
+        let reads = Arc::clone(&effects.reads);
         effects.shutdown.spawn(scrub::run(hashes, reads, Arc::clone(&effects.stores)));
         Self {
             journal: effects.journal.clone(),

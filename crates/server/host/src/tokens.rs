@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn a_token_expires_unless_it_is_used() {
-        let (tokens, start) = (SimpleTokens::new(TTL), Instant::now());
+        let tokens = SimpleTokens::new(TTL);
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         tokens.apply_at(start, vec![granted("ann", "used"), granted("ann", "unused")]);
         assert_eq!(tokens.user_at(at(299), "used").as_deref(), Some("ann"));

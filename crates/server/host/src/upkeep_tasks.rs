@@ -164,15 +164,13 @@ impl UpkeepTasks {
                 self.requests.propose(*command, urgency, allowed_leader).await?;
             }
             Task::Remove(id, term) => {
-                let (change, allowed_leader) =
-                    (MemberChange::Remove { id }, AllowedLeader::LeaderOf(term));
+                let change = MemberChange::Remove { id };
+                let allowed_leader = AllowedLeader::LeaderOf(term);
                 self.while_leading(self.members.change_if_safe(&change, allowed_leader)).await?
             }
             Task::ReplayOnCopy => {
-                let (stores, to) = (
-                    Arc::clone(&self.stores),
-                    self.latest.peek(|state| machine_etcd::marker(state)),
-                );
+                let stores = Arc::clone(&self.stores);
+                let to = self.latest.peek(|state| machine_etcd::marker(state));
                 self.second_engine.replay(self.clock, stores, to).await?;
             }
             Task::SendCopy { to, header, state } => {
@@ -213,7 +211,8 @@ impl UpkeepTasks {
     /// Hashes the keyspace with the function `hash`, at `revision` or at the latest revision if
     /// that is lower.
     async fn hash(&self, revision: Revision, hash: HashKvFn) -> Result<HashReport, Error> {
-        let (pace, shutdown) = (Arc::clone(&self.stores.pace), Arc::clone(&self.shutdown));
+        let pace = Arc::clone(&self.stores.pace);
+        let shutdown = Arc::clone(&self.shutdown);
         // Run at a higher priority than other background work, because the leader that compares the
         // hashes waits only until the request timeout.
         let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);

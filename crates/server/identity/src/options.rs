@@ -63,16 +63,18 @@ fn invalid(field: &str, reason: &str) -> Error {
 
 fn parse_jwt_options(mut options: BTreeMap<&str, &str>) -> Result<Jwt, Error> {
     let mut take = |name: &str| options.remove(name).filter(|value| !value.is_empty());
-    let (method, ttl) = (take("sign-method"), take("ttl"));
-    let (private, public) = (take("priv-key"), take("pub-key"));
+    let method = take("sign-method");
+    let ttl = take("ttl");
+    let private = take("priv-key");
+    let public = take("pub-key");
     if !options.is_empty() {
         warn!("keys" = ?options.into_keys().collect::<Vec<_>>(), "unknown JWT options");
     }
     let ttl = ttl
         .map_or(Ok(TTL_DEFAULT), go::parse_duration)
         .map_err(|error| Error::Options(error.to_string()))?;
-    let (private, public) =
-        (read_key_file("priv-key", private)?, read_key_file("pub-key", public)?);
+    let private = read_key_file("priv-key", private)?;
+    let public = read_key_file("pub-key", public)?;
     let method = SigningMethod::from_name(method.unwrap_or_default())?;
     Ok(Jwt::new(method, JwtKey::load(method, private, public)?, ttl))
 }

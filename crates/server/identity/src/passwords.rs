@@ -95,7 +95,8 @@ impl Passwords {
         if password.0.len() > PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
-        let (password, cost) = (password.clone(), self.cost);
+        let password = password.clone();
+        let cost = self.cost;
         let hash = move || {
             let hash = bcrypt::hash_with_salt(&password.0[..], cost, random::bytes());
             hash.expect("the cost is in the allowed range").format_for_version(Version::TwoA)
@@ -110,7 +111,8 @@ impl Passwords {
     /// Returns [`Error::Busy`] if the queue is full.
     pub async fn matches(&self, password: &Password, hash: &[u8]) -> Result<bool, Error> {
         let Ok(hash) = str::from_utf8(hash) else { return Ok(false) };
-        let (password, hash) = (password.clone(), hash.to_owned());
+        let password = password.clone();
+        let hash = hash.to_owned();
         self.run_blocking(move || bcrypt::verify(&password.0[..], &hash).unwrap_or(false)).await
     }
 

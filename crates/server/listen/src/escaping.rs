@@ -87,8 +87,8 @@ impl<S> TargetEscaper<S> {
             );
             return;
         }
-        let (line, is_truncated) =
-            (self.line.trim_ascii_end(), self.line.len() == LINE_PREFIX_BYTES_MAX);
+        let line = self.line.trim_ascii_end();
+        let is_truncated = self.line.len() == LINE_PREFIX_BYTES_MAX;
         let starts_with =
             |prefixes: &[&[u8]]| prefixes.iter().any(|prefix| line.starts_with(prefix));
         self.state = match (self.state, line.strip_prefix(b"content-length:")) {

@@ -27,7 +27,8 @@ pub fn escape_targets(input: &[u8], chunk_bytes: usize) -> Vec<u8> {
 }
 
 fn read_all(mut reader: impl AsyncRead + Unpin, chunk_bytes: usize) -> Vec<u8> {
-    let (mut output, mut chunk) = (Vec::new(), vec![0; chunk_bytes]);
+    let mut output = Vec::new();
+    let mut chunk = vec![0; chunk_bytes];
     loop {
         let read = reader.read(&mut chunk).now_or_never().expect("a slice is always ready");
         match read.expect("reading a slice cannot fail") {

@@ -174,8 +174,8 @@ impl ConnectionLoad {
     /// Returns an error for `request` if connections use too much of the memory budget. Connections
     /// with many in-flight requests are rejected first.
     fn check_memory<T>(&self, request: &Request<T>) -> Option<Exhausted> {
-        let (memory, in_flight) =
-            (self.0.limiter.memory.as_ref()?, self.0.in_flight.load(Ordering::Relaxed));
+        let memory = self.0.limiter.memory.as_ref()?;
+        let in_flight = self.0.in_flight.load(Ordering::Relaxed);
         let bytes_max = memory.shares().work / if in_flight > GUARANTEED_REQUESTS { 3 } else { 2 };
         let is_memory_low =
             in_flight > CHARGE_BATCH && memory.used(Purpose::Connection) > bytes_max;

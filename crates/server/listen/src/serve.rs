@@ -365,8 +365,10 @@ impl Listeners {
                 is_plaintext || options.handshaker.is_some(),
                 "a TLS listener needs a handshaker"
             );
-            let (workers, permits) = (Arc::clone(&workers), Arc::clone(&permits));
-            let (limiter, reclaimer) = (limiter.clone(), reclaimer.clone());
+            let workers = Arc::clone(&workers);
+            let permits = Arc::clone(&permits);
+            let limiter = limiter.clone();
+            let reclaimer = reclaimer.clone();
             let startup_gate = self.startup_gate.clone();
             let accept_loop = AcceptLoop {
                 listener,
@@ -416,7 +418,8 @@ impl AcceptLoop {
         S::Future: Send,
         B: Body<Data: Send, Error: Into<BoxError>> + Default + Send + 'static,
     {
-        let (graceful, mut connections) = (GracefulShutdown::new(), JoinSet::new());
+        let graceful = GracefulShutdown::new();
+        let mut connections = JoinSet::new();
         loop {
             // Reap finished tasks, because a `JoinSet` keeps them until their results are taken.
             while connections.try_join_next().is_some() {}
@@ -431,14 +434,16 @@ impl AcceptLoop {
                     continue;
                 }
             };
-            let (load, runtime) = (self.limiter.new_connection(), worker.runtime.clone());
+            let load = self.limiter.new_connection();
+            let runtime = worker.runtime.clone();
             let holder = self.reclaimer.as_ref().map(Reclaimer::holder);
             let Some((slot, abort)) = self.admit(&load, holder.as_ref()) else { continue };
             let tracker = holder.clone().map(|holder| {
                 UnreadTracker::new(holder, options.stream_window_bytes, options.streams_limit())
             });
             let executor = StreamExecutor::new(load).with_unread_tracker(tracker);
-            let (builder, service) = (builder(&options, executor.clone()), service.clone());
+            let builder = builder(&options, executor.clone());
+            let service = service.clone();
             let _guards = (worker, slot, permit, graceful.watcher());
             let connection = ConnectionTask {
                 builder,
@@ -579,8 +584,8 @@ impl ConnectionTask {
         let report_unread = || unread_tracker.as_deref().map_or(0, UnreadTracker::report);
         // The grant starts empty, and is resized to the connection's memory use after every poll.
         let empty_grant = |holder: &Holder| holder.memory().charge(Purpose::Connection, 0);
-        let (load, mut grant) =
-            (executor.load(), holder.as_ref().map_or_else(Grant::default, empty_grant));
+        let load = executor.load();
+        let mut grant = holder.as_ref().map_or_else(Grant::default, empty_grant);
         let result = {
             let connection = pin!(builder.serve_connection_with_upgrades(stream, service));
             let connection = with_graceful_shutdown(connection, stop, holder.as_ref());

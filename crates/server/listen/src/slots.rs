@@ -100,7 +100,8 @@ impl ConnectionSlots {
         load: &ConnectionLoad,
         holder: &Holder,
     ) -> Option<(SlotGuard, AbortRegistration)> {
-        let (mut table, now) = (self.0.lock(), Instant::now());
+        let mut table = self.0.lock();
+        let now = Instant::now();
         let has_slot = table.settled.len() < table.slots_max;
         if !has_slot && !std::mem::replace(&mut table.has_warned, true) {
             tracing::warn!(
@@ -115,7 +116,8 @@ impl ConnectionSlots {
             replaced.close();
         }
         let (task, registration) = AbortHandle::new_pair();
-        let (load, holder) = (load.clone(), holder.clone());
+        let load = load.clone();
+        let holder = holder.clone();
         let open = OpenConnection { load, holder, task, opened_at: now, dismissed_at: None };
         table.last_id += 1;
         let id = table.last_id;

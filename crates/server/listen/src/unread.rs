@@ -151,7 +151,8 @@ impl UnreadTracker {
 
     /// Records the header size of a new request, and counts its body as lagging.
     fn start_request<B>(&self, request: &Request<B>) {
-        let (uri, headers) = (request.uri(), request.headers().iter());
+        let uri = request.uri();
+        let headers = request.headers().iter();
         let bytes =
             headers.map(|(name, value)| HEADER_OVERHEAD_BYTES + name.as_str().len() + value.len());
         let bytes = bytes.sum::<usize>()
@@ -180,7 +181,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for MeteredReader<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let before = buffer.filled().len();
         let socket = Pin::new(&mut this.socket);
         let Some(unread_tracker) = &this.unread_tracker else {
             return socket.poll_read(context, buffer);

@@ -110,7 +110,9 @@ impl AutopilotTasks {
         }
         // Stop the member if the cluster has revoked the credential with which this host renews its
         // certificates, or if the cluster has removed the member while it was partitioned.
-        let (handle, ctx, pilot) = (handle.clone(), Arc::clone(ctx), self.pilot.clone());
+        let handle = handle.clone();
+        let ctx = Arc::clone(ctx);
+        let pilot = self.pilot.clone();
         self.tasks.spawn(async move {
             let connector = ctx.dialer().connector;
             tokio::select! {

@@ -220,7 +220,8 @@ impl MemberContext {
 
     /// Builds the configuration for the `host` crate.
     pub(crate) fn host_config(&self) -> host::Config {
-        let (members_max, memory) = (self.chosen.consensus.members_max(), &self.memory);
+        let members_max = self.chosen.consensus.members_max();
+        let memory = &self.memory;
         let mut config = host_config(&self.config, &self.data.spool, members_max, memory.shares());
         if self.chosen.stores.log.is_durable() {
             match has_custom_catchup_entries(&self.config) {
@@ -461,7 +462,8 @@ impl MemberContext {
         let inbox = Arc::new(Inbox::default());
         let (transport, peer_services) =
             self.start_transport(log.identity, peer_io, Arc::clone(&inbox) as _)?;
-        let (consensus, cluster) = (self.chosen.consensus.clone(), log.identity.cluster);
+        let consensus = self.chosen.consensus.clone();
+        let cluster = log.identity.cluster;
         let consensus: MakeConsensus =
             Box::new(move |now, config, start| consensus.create(now, config, start, cluster));
         let journaling = self.journaling_config();

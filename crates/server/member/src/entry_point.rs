@@ -343,7 +343,8 @@ fn install_handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Erro
 /// Returns the output of `--version`. It has the same four lines as etcd's, because tools parse it.
 fn version_text(release: &str) -> String {
     let sha = git_sha(release);
-    let (os, arch) = (env::consts::OS, architecture());
+    let os = env::consts::OS;
+    let arch = architecture();
     format!(
         "etcd Version: {}\nGit SHA: {sha}\nGo Version: {GO_VERSION}\nGo OS/Arch: {os}/{arch}\n",
         proto::ETCD_VERSION

@@ -94,7 +94,8 @@ impl LogSink {
             None => options.create(true).append(true).open(path).map(Self::File),
         };
         output.map_err(|error| {
-            let (path, error) = (path.display().to_string(), go::os_error_message(&error));
+            let path = path.display().to_string();
+            let error = go::os_error_message(&error);
             LogOutputError::File { path, error }
         })
     }
@@ -204,7 +205,8 @@ impl<'a> LogLine<'a> {
     }
 
     fn to_console(&self) -> String {
-        let (level, message) = (self.level.as_str(), &self.message);
+        let level = self.level.as_str();
+        let message = &self.message;
         let mut text = format!("{}\t{level}\t{}\t{message}", self.time, self.caller);
         if let Some(fields) = self.fields.strip_prefix(',') {
             text.push_str("\t{");

@@ -91,7 +91,8 @@ impl Parts {
     #[must_use]
     pub fn compiled_in() -> Self {
         let datadir::Parts { logs, engines } = datadir::Parts::compiled_in();
-        let (transports, consensus) = (transport::compiled_in(), consensus::compiled_in());
+        let transports = transport::compiled_in();
+        let consensus = consensus::compiled_in();
         Self { logs, engines, transports, consensus }
     }
 

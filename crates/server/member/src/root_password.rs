@@ -44,9 +44,11 @@ async fn try_enable_auth(
     services: &Services,
     password: &str,
 ) -> Result<(), Status> {
-    let (auth, caller, current) =
-        (&services.auth, &Caller::default(), handle.keyspace().published().auth.clone());
-    let (name, password) = (ROOT.to_owned(), password.to_owned());
+    let auth = &services.auth;
+    let caller = &Caller::default();
+    let current = handle.keyspace().published().auth.clone();
+    let name = ROOT.to_owned();
+    let password = password.to_owned();
     if current.users().any(|user| user == ROOT) {
         auth.user_change_password(
             caller,

@@ -84,7 +84,8 @@ impl BoundListeners {
             let Some(urls) = urls else { return Ok(None) };
             Ok(Some(BoundSockets::bind(urls, port_sharing(config)).await?.listen()?))
         };
-        let (peer_urls, client_urls) = (&config.peers.listen_urls, &config.clients.listen_urls);
+        let peer_urls = &config.peers.listen_urls;
+        let client_urls = &config.clients.listen_urls;
         info!("listen-peer-urls" = ?peer_urls.to_strings(), "configuring peer listeners");
         let peers = BoundSockets::bind(peer_urls, port_sharing(config)).await?;
         info!("listen-client-urls" = ?client_urls.to_strings(), "configuring client listeners");
@@ -236,7 +237,8 @@ fn serve_clients(
     listeners: Listeners,
     ctx: &MemberContext,
 ) -> (ServerTask, Arc<OnceLock<ClientPort>>) {
-    let (config, stop) = (&ctx.config, watch::Sender::new(false));
+    let config = &ctx.config;
+    let stop = watch::Sender::new(false);
     let service = Arc::new(OnceLock::<ClientPort>::new());
     let routes = Arc::clone(&service);
     let options = client_options(config, ctx.security.clients.clone());
@@ -249,7 +251,8 @@ fn serve_clients(
         connection.budget = holder.map(ConnectionBudget::within).unwrap_or_default();
         routes.get().expect("connections wait until it is set").for_connection(connection)
     };
-    let (stopping, drain) = (stop.subscribe(), config.request_timeout());
+    let stopping = stop.subscribe();
+    let drain = config.request_timeout();
     let memory = ctx.memory.clone();
     // The default memory budget leaves memory unused: at least a third of the budget's size. Idle
     // connections may use most of that spare memory, so that a small container can serve thousands
@@ -268,8 +271,10 @@ fn serve_clients(
 
 /// Starts the server for the metrics URLs. The returned router must be set once the member runs.
 fn serve_metrics(listeners: Listeners, ctx: &MemberContext) -> (ServerTask, Arc<OnceLock<Router>>) {
-    let (service, stop) = (Arc::new(OnceLock::<Router>::new()), watch::Sender::new(false));
-    let (router, stopping) = (Arc::clone(&service), stop.subscribe());
+    let service = Arc::new(OnceLock::<Router>::new());
+    let stop = watch::Sender::new(false);
+    let router = Arc::clone(&service);
+    let stopping = stop.subscribe();
     let router = Arc::new(move |_| router.get().expect("connections wait until it is set").clone());
     let options = client_options(&ctx.config, ctx.security.metrics.clone());
     let serving = listeners.serve_routers(

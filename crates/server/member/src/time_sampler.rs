@@ -64,7 +64,8 @@ impl TimeSampler {
     /// member's downtime, unless the cluster accepts writes during it.
     pub(crate) async fn stop(mut self) {
         self.task.shutdown().await;
-        let (recorder, second) = (&self.recorder, Timestamp::now().as_second() + 1);
+        let recorder = &self.recorder;
+        let second = Timestamp::now().as_second() + 1;
         let last = recorder.map.lock().last();
         if last.is_some_and(|last| second - last.second <= TOLERANCE_S) {
             recorder.record(recorder.sample(second));
@@ -82,8 +83,9 @@ impl TimeSampler {
 
 impl TimeRecorder {
     async fn run(self: Arc<Self>) {
-        let (mut previous, mut previous_instant, mut follows_jump) =
-            (Timestamp::now(), Instant::now(), false);
+        let mut previous = Timestamp::now();
+        let mut previous_instant = Instant::now();
+        let mut follows_jump = false;
         loop {
             self.save_in_background();
             let fraction = Duration::from_nanos(previous.subsec_nanosecond().unsigned_abs().into());
@@ -91,7 +93,8 @@ impl TimeRecorder {
             let is_caught_up =
                 timeout_at(next_second, self.handle.wait_until_caught_up()).await.is_ok();
             sleep_until(next_second).await;
-            let (now, now_instant) = (Timestamp::now(), Instant::now());
+            let now = Timestamp::now();
+            let now_instant = Instant::now();
             let elapsed_s = (now_instant - previous_instant).as_secs_f64();
             let drift_s = now.duration_since(previous).as_secs_f64() - elapsed_s;
             // Skip the sample after a clock jump or a process pause, because the linearizable read
@@ -102,7 +105,8 @@ impl TimeRecorder {
                 self.record(TimeSample { follows_jump, ..self.sample(now.as_second()) });
                 follows_jump = false;
             }
-            (previous, previous_instant) = (now, now_instant);
+            previous = now;
+            previous_instant = now_instant;
         }
     }
 
@@ -114,7 +118,8 @@ impl TimeRecorder {
     /// new timeline does not share with the old one.
     fn record(&self, sample: TimeSample) {
         let current = self.handle.cluster().peek(|state| Timeline::clone(state.timeline()));
-        let (mut timeline, mut map) = (self.timeline.lock(), self.map.lock());
+        let mut timeline = self.timeline.lock();
+        let mut map = self.map.lock();
         if current.compare(&timeline).differs() {
             let shared = current.fork_point(&timeline);
             *map = map.samples().take_while(|it| Some(it.revision) <= shared).collect();
@@ -128,11 +133,13 @@ impl TimeRecorder {
         let Some(mut guard) = self.file.clone().and_then(|it| it.try_lock_owned().ok()) else {
             return;
         };
-        let (timeline, map) = (self.timeline.lock(), self.map.lock());
+        let timeline = self.timeline.lock();
+        let map = self.map.lock();
         if guard.0.is_current(&timeline, &map) {
             return;
         }
-        let (timeline, map) = (timeline.clone(), map.clone());
+        let timeline = timeline.clone();
+        let map = map.clone();
         spawn_blocking(move || {
             let (file, has_failed) = &mut *guard;
             let saved = file.save(&timeline, &map);

@@ -35,8 +35,10 @@ pub(crate) struct MonitorTask {
 impl MonitorTask {
     /// Runs the monitor until it stops the member, or until the future is dropped.
     pub(crate) async fn run(self, mut monitor: TimelineMonitor) {
-        let (started_at, mut changes) = (Instant::now(), self.handle.cluster().watch_changes());
-        let (mut observed_at, mut requests) = (started_at, FuturesUnordered::new());
+        let started_at = Instant::now();
+        let mut changes = self.handle.cluster().watch_changes();
+        let mut observed_at = started_at;
+        let mut requests = FuturesUnordered::new();
         let mut event = self.observe();
         loop {
             if matches!(event, Event::Observed(_)) {
@@ -79,7 +81,8 @@ impl MonitorTask {
             .leadership
             .leader
             .filter(|_| self.pilot.has_leader());
-        let (view, machine_urls) = (*member_view(&self.handle), self.pilot.machine_urls());
+        let view = *member_view(&self.handle);
+        let machine_urls = self.pilot.machine_urls();
         Event::Observed(Box::new(MonitorObservation { view, leader, machine_urls }))
     }
 

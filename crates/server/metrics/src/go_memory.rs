@@ -32,8 +32,9 @@ pub(crate) fn add(page: &mut Page) {
 
 /// Returns the memory metrics that can be derived from `/proc/self/status`.
 fn sizes() -> Option<[(&'static str, u64); 8]> {
-    let (in_use, stack, page_tables) =
-        (heap_bytes()?, read_status("VmStk:")?, read_status("VmPTE:")?);
+    let in_use = heap_bytes()?;
+    let stack = read_status("VmStk:")?;
+    let page_tables = read_status("VmPTE:")?;
     // Go retains the address space of memory that it releases, so its heap size corresponds to the
     // peak resident size (`VmHWM`). The difference from the current size counts as released.
     let released = read_status("VmHWM:")?.saturating_sub(read_status("VmRSS:")?);

@@ -55,7 +55,8 @@ impl Page {
     ///
     /// Panics if `name` is not in `families.txt`.
     pub fn histogram(&mut self, name: &str, labels: &[(&str, &str)], histogram: &Histogram) {
-        let (family, labels) = (self.family(name), sorted(labels));
+        let family = self.family(name);
+        let labels = sorted(labels);
         let mut total = 0;
         for (bound, count) in histogram.cumulative() {
             let bound = format_float(bound);

@@ -13,7 +13,8 @@ use profile::ProfiledAllocator;
 const ALLOCATIONS: u32 = 20_000;
 
 fn main() {
-    let (mut system_ns, mut profiled_ns) = (f64::MAX, f64::MAX);
+    let mut system_ns = f64::MAX;
+    let mut profiled_ns = f64::MAX;
     for _ in 0..1_000 {
         system_ns = system_ns.min(mean_ns(&System));
         profiled_ns = profiled_ns.min(mean_ns(&ProfiledAllocator(System)));

@@ -48,7 +48,8 @@ impl Stack {
     /// Captures the callers of the stack frame that contains `frame_address`. Does not allocate.
     /// Must be called inside [`without_sampling`].
     pub(crate) fn capture_above(frame_address: usize) -> Self {
-        let (mut stack, mut depth) = (Self::EMPTY, 0);
+        let mut stack = Self::EMPTY;
+        let mut depth = 0;
         let visit = |frame: &backtrace::Frame| {
             if frame.sp().addr() > frame_address {
                 stack.0[depth] = frame.ip().addr();

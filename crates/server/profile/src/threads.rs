@@ -156,7 +156,8 @@ fn profile_each_thread(
 ) -> io::Result<Profile> {
     let (samples, threads) =
         threads()?.map(|thread| ((stack(&thread), vec![1]), thread.name)).unzip();
-    let (duration, is_hidden) = (Duration::ZERO, |_: &str| false);
+    let duration = Duration::ZERO;
+    let is_hidden = |_: &str| false;
     Ok(Profile { columns, default_column: 0, period: 1, duration, is_hidden, samples, threads })
 }
 
@@ -186,7 +187,8 @@ impl ThreadInfo {
         let _guard = CAPTURE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         CAPTURED_THREAD.store(0, Ordering::Relaxed);
         let is_captured = || CAPTURED_THREAD.load(Ordering::Relaxed) == self.id;
-        let (sent_at, exists) = (Instant::now(), signal::send(SIGNAL, self.id).is_ok());
+        let sent_at = Instant::now();
+        let exists = signal::send(SIGNAL, self.id).is_ok();
         while exists && !is_captured() && sent_at.elapsed() < CAPTURE_TIMEOUT {
             thread::sleep(CAPTURE_POLL_INTERVAL);
         }

@@ -131,7 +131,8 @@ async fn fetch_metrics(state: &MonitoringEndpoints, endpoint: &str) -> Result<By
 }
 
 async fn proxy_metrics(State(state): State<Arc<MonitoringEndpoints>>) -> Response {
-    let (mut output, counters) = (Page::default(), &state.counters);
+    let mut output = Page::default();
+    let counters = &state.counters;
     for (name, value) in [
         ("etcd_grpc_proxy_cache_hits_total", counters.cache_hits()),
         ("etcd_grpc_proxy_cache_keys_total", counters.cache_keys()),

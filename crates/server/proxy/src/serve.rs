@@ -72,7 +72,8 @@ async fn prepare(
     if config.logs_calls {
         port_options.tracers.push(Arc::new(CallLogger));
     }
-    let (proxy, grpc) = (Client::over(services.clone()), Grpc::new(services, port_options));
+    let proxy = Client::over(services.clone());
+    let grpc = Grpc::new(services, port_options);
     let has_tls = config.cluster.tls.is_some();
     let monitoring = MonitoringEndpoints {
         cluster: cluster.clone(),
@@ -188,7 +189,8 @@ mod tests {
     #[tokio::test]
     async fn the_proxy_refuses_itself_as_an_endpoint() {
         for scheme in ["", "http://"] {
-            let (own_address, stop) = (free_address(), watch::Sender::new(false));
+            let own_address = free_address();
+            let stop = watch::Sender::new(false);
             let urls = Urls::parse(&[format!("http://{own_address}")]).unwrap();
             let keepalive = Keepalive { interval: DRAIN_TIMEOUT, timeout: DRAIN_TIMEOUT };
             let own_endpoint = format!("{scheme}{own_address}");

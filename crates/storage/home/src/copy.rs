@@ -142,7 +142,8 @@ impl<'a> ViewRecords<'a> {
         let table = Table { id, name: "copied" };
         let low = self.last_key.take();
         let low = low.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut bytes, chunk) = (0, &mut self.chunk);
+        let mut bytes = 0;
+        let chunk = &mut self.chunk;
         self.view.scan(
             table,
             (low, Bound::Unbounded),

@@ -144,8 +144,10 @@ impl<C: ContentStore> EngineState<C> {
 
     /// Returns the total size of all keys and values in bytes, or `None` if the scan was cancelled.
     fn live_bytes(&self, view: &dyn View) -> Result<Option<u64>, Fault> {
-        let (mut bytes, all) = (0, (Bound::Unbounded, Bound::Unbounded));
-        let (mut is_cancelled, mut slicer) = (false, TimeSlicer::default());
+        let mut bytes = 0;
+        let all = (Bound::Unbounded, Bound::Unbounded);
+        let mut is_cancelled = false;
+        let mut slicer = TimeSlicer::default();
         // This crate does not know which tables exist, so it tries every table ID.
         for id in 0..=u8::MAX {
             let table = Table { id, name: "measured" };

@@ -51,8 +51,8 @@ impl LockableFile {
 
         // The types of the fields differ between targets.
         #[expect(clippy::cast_possible_truncation, reason = "both constants are below 4")]
-        let (l_type, l_whence) = (kind as _, SEEK_SET as _);
-        let whole_file = flock { l_type, l_whence, l_start: 0, l_len: 0, l_pid: 0 };
+        let whole_file =
+            flock { l_type: kind as _, l_whence: SEEK_SET as _, l_start: 0, l_len: 0, l_pid: 0 };
         fcntl(&self.0, FcntlArg::F_OFD_SETLK(&whole_file)).map(drop)
     }
 }

@@ -172,8 +172,8 @@ impl StorageDir {
     }
 
     fn write_marker(&self, content_number: u64) -> Result<(), Fault> {
-        let (temporary_path, path) =
-            (self.path.join(self.kind.temporary_marker()), self.path.join(self.kind.marker));
+        let temporary_path = self.path.join(self.kind.temporary_marker());
+        let path = self.path.join(self.kind.marker);
         // Without a sync before the rename, a power failure could leave an empty marker.
         let written = File::create(&temporary_path).and_then(|mut file| {
             file.write_all(self.kind.marker_text(content_number).as_bytes())?;
@@ -219,7 +219,8 @@ impl StorageDirKind {
     /// Returns whether the directory has a content directory, and nothing that this component would
     /// not create.
     fn has_only_own_files(&self, directory: &Path) -> Result<bool, Fault> {
-        let (mut names, prefix) = (entry_names(directory)?, format!("{}-", self.content));
+        let mut names = entry_names(directory)?;
+        let prefix = format!("{}-", self.content);
         names.retain(|name| ![LOCK_FILE, self.marker, &self.temporary_marker()].contains(&&**name));
         Ok(!names.is_empty() && names.iter().all(|name| name.starts_with(&prefix)))
     }

@@ -22,7 +22,8 @@ const LOCKED_ELSEWHERE: [&str; 2] = ["Resource temporarily unavailable", "Permis
 /// is the path of the database.
 #[must_use]
 pub fn fault(operation: &str, directory: &Path, error: &Error) -> Fault {
-    let (kind, text) = (error.kind(), error.to_string());
+    let kind = error.kind();
+    let text = error.to_string();
     let mentions = |pattern: &str| text.contains(pattern);
     let operation = format!("{operation} {}", directory.display());
     let is_locked = mentions(LOCKED_HERE)

@@ -29,7 +29,8 @@ impl RecordsChecksum {
 
     pub(crate) fn update(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) {
         let hash = |value: &[u8]| xxh3_64_with_seed(value, xxh3_64(key));
-        let (old, new) = (old.map_or(0, hash), new.map_or(0, hash));
+        let old = old.map_or(0, hash);
+        let new = new.map_or(0, hash);
         self.sum = self.sum.wrapping_sub(old).wrapping_add(new);
         if key == self.counter_key {
             self.counter_hash = new;

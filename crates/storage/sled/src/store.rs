@@ -60,8 +60,8 @@ impl SledDatabase {
                 wait_until_closed(path);
             }
         })?;
-        let (synced_blobs, checksum) =
-            (Mutex::default(), Mutex::new(RecordsChecksum::new(counter_key)));
+        let synced_blobs = Mutex::default();
+        let checksum = Mutex::new(RecordsChecksum::new(counter_key));
         let this = Self { database: Some(database), path: path.into(), synced_blobs, checksum };
         catch_damage(path, || this.verify())?;
         // The previous process may have exited before it synced. Also, `sled` has just replaced its
@@ -92,7 +92,8 @@ impl SledDatabase {
     pub fn apply(&self, changes: BTreeMap<Vec<u8>, Option<impl AsRef<[u8]>>>) -> Result<(), Fault> {
         let to_fault = |error| fault("writing", &self.path, &error);
         catch_damage(&self.path, || {
-            let (mut batch, mut checksum) = (Batch::default(), self.checksum.lock());
+            let mut batch = Batch::default();
+            let mut checksum = self.checksum.lock();
             for (key, value) in changes {
                 let value = value.as_ref().map(AsRef::as_ref);
                 checksum.update(&key, self.tree().get(&key).map_err(to_fault)?.as_deref(), value);
@@ -125,7 +126,8 @@ impl SledDatabase {
 
     /// Recomputes the checksum from all records, and compares it with the stored one.
     fn verify(&self) -> Result<(), Fault> {
-        let (mut checksum, mut stored) = (self.checksum.lock(), None);
+        let mut checksum = self.checksum.lock();
+        let mut stored = None;
         for record in self.tree() {
             let (key, value) = record.map_err(|error| fault("reading", &self.path, &error))?;
             if key == checksum::KEY {

@@ -6,7 +6,8 @@ use std::process::Command;
 
 /// Returns all commands that have no subcommands, such as `get` and `lease grant`.
 pub fn leaf_commands(binary: &Path) -> BTreeSet<String> {
-    let (mut leaves, mut pending) = (BTreeSet::new(), vec![String::new()]);
+    let mut leaves = BTreeSet::new();
+    let mut pending = vec![String::new()];
     while let Some(command) = pending.pop() {
         let help = help_text(binary, &format!("{command} --help"));
         // Before etcd 3.6, the top-level help lists all leaf commands.

@@ -296,7 +296,8 @@ impl Postgres {
 
     /// Returns a URL that connects as [`USER`] over the server's Unix socket.
     pub fn socket_url(&self) -> String {
-        let (dir, port) = (self.dir.path().display(), split_address(&self.address).1);
+        let dir = self.dir.path().display();
+        let port = split_address(&self.address).1;
         format!("postgres://{USER}@/?host={dir}&port={port}")
     }
 
@@ -335,8 +336,8 @@ impl PgBouncer {
     pub fn start(server: &Postgres) -> Self {
         let dir = TempDir::with_prefix("etcdd-pgbouncer-").expect("a folder can be created");
         let address = free_address();
-        let ((host, port), (server_host, server_port)) =
-            (split_address(&address), split_address(&server.address));
+        let (host, port) = split_address(&address);
+        let (server_host, server_port) = split_address(&server.address);
         let settings = [
             "[databases]",
             &format!("* = host={server_host} port={server_port}"),

@@ -236,7 +236,8 @@ pub fn output(command: &mut Command, input: &str, timeout: Duration) -> std::pro
     let mut child = spawn_isolated(command.stderr(Stdio::piped()));
     // This fails if the command exits without reading its input.
     drop(child.stdin.take().expect("stdin is piped").write_all(input.as_bytes()));
-    let (pid, (sender, receiver)) = (Pid::from_child(&child), mpsc::channel());
+    let pid = Pid::from_child(&child);
+    let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(child.wait_with_output()));
     let Ok(output) = receiver.recv_timeout(timeout) else {
         let killed = kill_process(pid, Signal::KILL);

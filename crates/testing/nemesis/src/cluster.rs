@@ -111,7 +111,8 @@ impl Cluster {
     pub(crate) fn bootstrap(&mut self) {
         self.write_certificates();
         for (at, machine) in self.machines[..self.setup.voters].iter_mut().enumerate() {
-            (machine.role, machine.is_enabled) = (Role::Voter, true);
+            machine.role = Role::Voter;
+            machine.is_enabled = true;
             let old_binary =
                 self.rollback_binary.filter(|_| at > 0 || self.setup.kind == SetupKind::Etcd);
             machine.binary = old_binary.unwrap_or(ServerBinary::Current);
@@ -119,7 +120,8 @@ impl Cluster {
         if self.setup.kind == SetupKind::Autopilot {
             fs::create_dir(autopilot::BACKUPS).expect("the folder is writable");
             for machine in &mut self.machines[self.setup.voters..] {
-                (machine.role, machine.is_enabled) = (Role::Replica, true);
+                machine.role = Role::Replica;
+                machine.is_enabled = true;
             }
         }
         self.wait_until_healthy();

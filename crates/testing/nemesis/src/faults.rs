@@ -26,7 +26,8 @@ impl ActiveFaults {
     pub(crate) fn inject(&mut self, cluster: &mut Cluster, fault: Fault, at: usize) {
         let all = 0..cluster.machines.len();
         let neighbour = cluster.members().into_iter().find(|&other| other != at).unwrap_or(at);
-        let (machine, network) = (&mut cluster.machines[at], &cluster.network);
+        let machine = &mut cluster.machines[at];
+        let network = &cluster.network;
         machine.may_exit |= match fault {
             Fault::Terminate | Fault::DiskErrors => true,
             // Only a started member with the default components is guaranteed to wait for free

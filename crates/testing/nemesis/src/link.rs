@@ -81,14 +81,16 @@ impl SimulatedNetwork {
     /// Like [`Self::create`], but numbers the namespaces from `first`. Networks that exist at the
     /// same time must use different numbers, all below 64.
     pub fn create_from(first: usize, members: usize, quality: LinkQuality) -> io::Result<Self> {
-        let (namespaces, threads) = (Vec::new(), Vec::new());
+        let namespaces = Vec::new();
+        let threads = Vec::new();
         let mut this = Self { first, namespaces, router: Arc::default(), threads };
         let mut devices = Vec::new();
         for member in 0..members {
             devices.push(Arc::new(this.add_namespace(member)?));
         }
         for member in 0..members {
-            let (router, devices) = (Arc::clone(&this.router), devices.clone());
+            let router = Arc::clone(&this.router);
+            let devices = devices.clone();
             let rng = Rng::with_seed(quality.seed + member as u64);
             let listen = move || router.listen(member, &devices, quality, rng);
             this.threads.push(thread::Builder::new().name("link-in".into()).spawn(listen)?);
@@ -111,7 +113,8 @@ impl SimulatedNetwork {
     ///
     /// Fails if the `ip` command fails.
     pub fn enable_jumbo_frames(&self) -> io::Result<()> {
-        let (mtu, queue) = (PACKET_BYTES_MAX.to_string(), LARGE_QUEUE_LEN.to_string());
+        let mtu = PACKET_BYTES_MAX.to_string();
+        let queue = LARGE_QUEUE_LEN.to_string();
         (self.first..self.first + self.namespaces.len()).map(name).try_for_each(|name| {
             ip(&["-n", &name, "link", "set", &name, "mtu", &mtu, "txqueuelen", &queue])
         })
@@ -128,7 +131,8 @@ impl SimulatedNetwork {
     ///
     /// Fails if the `ss` command fails.
     pub fn reset_connections(&self, member: usize) -> io::Result<()> {
-        let (name, host) = (name(self.first + member), &self.namespaces[member].peer_host);
+        let name = name(self.first + member);
+        let host = &self.namespaces[member].peer_host;
         ip(&["netns", "exec", &name, "ss", "--kill", "--tcp", "--numeric", "src", host])
     }
 
@@ -140,14 +144,16 @@ impl SimulatedNetwork {
     /// Creates a member's namespace, with a TUN device to the router and a veth pair to the
     /// clients.
     fn add_namespace(&mut self, member: usize) -> io::Result<Device> {
-        let (name, veth) = (name(self.first + member), veth_name(self.first + member));
+        let name = name(self.first + member);
+        let veth = veth_name(self.first + member);
         // The router derives the member's index from this address. The address exists only inside
         // this network's namespaces, so it need not be offset by `first`.
         let (peer_ip, ..) = addresses(member);
         let (_, host_ip, client_ip) = addresses(self.first + member);
         ip(&["netns", "add", &name])?;
         let prefix = ["ip", "netns", "exec", &name].map(str::to_owned).to_vec();
-        let (client_host, peer_host) = (client_ip.to_string(), peer_ip.to_string());
+        let client_host = client_ip.to_string();
+        let peer_host = peer_ip.to_string();
         // Record the namespace now, so that `drop` removes it even if a later step fails.
         self.namespaces.push(MemberNetwork { prefix, client_host, peer_host });
         ip(&["-n", &name, "link", "set", "lo", "up"])?;

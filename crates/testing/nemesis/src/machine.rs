@@ -81,7 +81,8 @@ impl Machine {
     /// Panics if the member has exited unexpectedly.
     pub(crate) fn is_running(&mut self) -> bool {
         if let Some(mut exited) = self.process.take_if(|process| process.has_exited()) {
-            let (status, name) = (exited.wait(WAIT_MAX), &self.name);
+            let status = exited.wait(WAIT_MAX);
+            let name = &self.name;
             let is_expected = self.may_exit || self.binary != ServerBinary::Current;
             assert!(is_expected, "{name} has exited with {status:?}:\n{}", exited.tail(3));
             self.check_log(&exited);
@@ -133,7 +134,8 @@ impl Machine {
     pub(crate) fn assign(&mut self, role: Role, binary: ServerBinary) {
         // Flush the disk, so that a power cut cannot blame one binary for another's missing fsyncs.
         self.disk.write_back();
-        (self.role, self.binary) = (role, binary);
+        self.role = role;
+        self.binary = binary;
     }
 
     pub(crate) fn wipe(&self) {

@@ -218,8 +218,8 @@ impl Campaign {
             return drop(self.run_seed(seed, self.options.server));
         }
         let run_and_compare = |_| {
-            let (ours, etcd) =
-                (self.run_seed(seed, Servers::Both)?, self.run_seed(seed, Servers::Etcd)?);
+            let ours = self.run_seed(seed, Servers::Both)?;
+            let etcd = self.run_seed(seed, Servers::Etcd)?;
             (ours.1 > etcd.1 + etcd.1 / 10 + DISRUPTION_NOISE).then_some([ours.0, etcd.0])
         };
         if let Some(lost) = (0..3).map(run_and_compare).collect::<Option<Vec<_>>>() {
@@ -239,7 +239,8 @@ impl Campaign {
         let has_passed = command.status().expect("unshare has run before").success();
 
         let timeline = RunTimeline::read(dir.path());
-        let (faults, disruptions) = (timeline.count("fault"), timeline.disruptions());
+        let faults = timeline.count("fault");
+        let disruptions = timeline.disruptions();
         let calls = timeline.calls.iter().filter(|call| call.watcher.is_none()).count();
         let mut totals = self.totals.lock();
         totals.runs += 1;

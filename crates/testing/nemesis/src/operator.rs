@@ -58,8 +58,10 @@ enum Action {
 impl Procedure {
     pub(crate) fn new(cluster: &Cluster, step: Step, order: Order, mut at: usize) -> Self {
         use Action::*;
-        let (role, binary) = (cluster.machines[at].role, cluster.machines[at].binary);
-        let (old, is_etcd) = (cluster.not_upgraded(), cluster.setup.kind == SetupKind::Etcd);
+        let role = cluster.machines[at].role;
+        let binary = cluster.machines[at].binary;
+        let old = cluster.not_upgraded();
+        let is_etcd = cluster.setup.kind == SetupKind::Etcd;
         let by_order = |right: &[Action], wrong: &[Action]| {
             if order == Order::Right { right.to_vec() } else { wrong.to_vec() }
         };
@@ -125,7 +127,8 @@ impl Procedure {
     /// step without waiting for the autopilot.
     fn with_autopilot(cluster: &Cluster, step: Step, order: Order, at: usize) -> Self {
         use Action::{AwaitVoters, Drain, EndDrain, SetVoters, Start, Stop};
-        let (few, all) = (cluster.setup.voters, cluster.machines.len());
+        let few = cluster.setup.voters;
+        let all = cluster.machines.len();
         let actions = match (step, order) {
             (Step::LoseMachine, Order::Right) => vec![Stop, AwaitVoters(few), Start],
             (Step::LoseMachine, Order::Wrong) => vec![Stop, Start],
@@ -300,7 +303,8 @@ pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
         machine.wipe();
         machine.join_flags.clear();
         if machine.role == Role::Replica {
-            (machine.role, machine.is_enabled) = (Role::Spare, false);
+            machine.role = Role::Spare;
+            machine.is_enabled = false;
         }
     }
     cluster.token.push('r');
@@ -350,7 +354,8 @@ fn run_etcdctl(cluster: &Cluster, arguments: &str) -> Result<(), String> {
 fn back_up(cluster: &mut Cluster) -> Result<(), String> {
     let acknowledged: u64 =
         cluster.command_clients("revision").parse().expect("a revision is a number");
-    let (members, target) = (cluster.members(), format!("backups-{}", cluster.token));
+    let members = cluster.members();
+    let target = format!("backups-{}", cluster.token);
     cluster.etcdctl(&members, &format!("backup save {target}"))?;
     let merge = format!("backup restore {target} merged.db --lease-ttl=3");
     cluster.etcdctl(&members, &merge).expect("the backups are merged");

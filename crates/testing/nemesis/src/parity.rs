@@ -97,7 +97,8 @@ impl Parity {
 
     /// Runs one trial in this process, and exits.
     pub(crate) fn run_trial(&self, server: ServerKind, bin_dir: &Path) -> ! {
-        let (fault, clients) = (self.faults[0], self.clients[0]);
+        let fault = self.faults[0];
+        let clients = self.clients[0];
         let kind = if server == ServerKind::Etcd { SetupKind::Etcd } else { SetupKind::Raft };
         let security =
             if clients == Clients::Authenticated { Security::TlsAndUsers } else { Security::Off };
@@ -134,7 +135,8 @@ impl Parity {
     /// Compares both servers under one fault, and prints the cells with failures. Returns the
     /// number of cells in which etcdd did worse in every trial.
     fn compare(&self, bin_dir: &Path, fault: ParityFault, clients: Clients) -> usize {
-        let (mut sums, mut trials) = (BTreeMap::<String, [Tally; 2]>::new(), 0);
+        let mut sums = BTreeMap::<String, [Tally; 2]>::new();
+        let mut trials = 0;
         let mut passed = BTreeSet::new();
         while trials < self.trials.max(1) || passed.len() < sums.len() && trials < TRIALS_MAX {
             // Run both servers concurrently, so that noise on the host affects them equally.
@@ -148,7 +150,8 @@ impl Parity {
                 let tallies = [ours, &theirs[cell]].map(Tally::of);
                 passed.extend((tallies[0].failed <= tallies[1].failed).then(|| cell.clone()));
                 for (sum, tally) in sums.entry(cell.clone()).or_default().iter_mut().zip(tallies) {
-                    (sum.failed, sum.total) = (sum.failed + tally.failed, sum.total + tally.total);
+                    sum.failed += tally.failed;
+                    sum.total += tally.total;
                 }
             }
             trials += 1;

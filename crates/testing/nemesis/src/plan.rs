@@ -174,9 +174,11 @@ pub(crate) fn generate(
     if traffic == Traffic::Robustness {
         // etcd's recording client has neither TLS nor a login. Its model describes a cluster, and
         // not a proxy.
-        (setup.security, setup.has_proxy) = (Off, false);
+        setup.security = Off;
+        setup.has_proxy = false;
     }
-    let (faults, steps) = (setup.faults(), setup.steps());
+    let faults = setup.faults();
+    let steps = setup.steps();
     let rounds = iter::repeat_with(move || {
         let rng = &mut rng;
         // Faults often target the same member, so that many rounds keep a quorum.

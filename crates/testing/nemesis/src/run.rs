@@ -66,7 +66,8 @@ pub(crate) fn run_rounds(
 }
 
 fn run_round(cluster: &mut Cluster, round: &Round, pacing: Pacing) {
-    let (leader, mut ranked) = (cluster.wait_until_healthy(), cluster.members());
+    let leader = cluster.wait_until_healthy();
+    let mut ranked = cluster.members();
     ranked.sort_by_key(|&at| at != leader);
     println!("m{leader} leads: {round:?}");
     let (step, order, rank) = round.step;

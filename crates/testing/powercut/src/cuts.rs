@@ -67,7 +67,9 @@ pub fn cuts<'a>(
 /// Panics if the data is rejected although the disk has lost nothing, or if it is rejected after
 /// half of the power cuts or more.
 pub fn check_recovery(disk: &Disk, mut check: impl FnMut(&Cut<'_>) -> Result<(), String>) {
-    let (images, mut count, mut rejected) = (disk.images(), 0, 0);
+    let images = disk.images();
+    let mut count = 0;
+    let mut rejected = 0;
     for cut in cuts(disk, &images, RECOVERY_CUTS_SHORT) {
         count += 1;
         if let Err(reason) = check(&cut) {

@@ -99,7 +99,8 @@ impl Device {
     }
 
     pub(crate) fn resume(&mut self) {
-        (self.failing, self.stalled) = (None, None);
+        self.failing = None;
+        self.stalled = None;
         for (thread, call) in std::mem::take(&mut self.waiting) {
             self.submit(IoCalls::All, thread, call);
         }

@@ -28,7 +28,8 @@ impl Disk {
     /// it.
     pub fn mount(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
-        let (path, device) = (directory.canonicalize()?, Arc::new(Mutex::new(Device::new())));
+        let path = directory.canonicalize()?;
+        let device = Arc::new(Mutex::new(Device::new()));
         Ok(Self { mount: crate::mount::Mount::new(&path, &device)?, device, path, temp_dir: None })
     }
 
@@ -82,7 +83,8 @@ impl Disk {
         let stale_names = std::mem::take(&mut self.device.lock().stale_names);
         stale_names.iter().for_each(|name| self.mount.invalidate(name));
         let mut device = self.device.lock();
-        (device.is_on, device.planned_cut) = (true, None);
+        device.is_on = true;
+        device.planned_cut = None;
     }
 
     /// Makes everything durable, as the kernel's writeback does after 30 seconds.

@@ -77,7 +77,8 @@ impl File {
     pub(crate) fn write(&mut self, offset: u64, mut bytes: &[u8]) {
         for (number, range) in page_ranges(offset, bytes.len()) {
             let (chunk, rest) = bytes.split_at(range.len());
-            let (mut page, end) = (self.cached.page(number), range.end as u64);
+            let mut page = self.cached.page(number);
+            let end = range.end as u64;
             Arc::make_mut(&mut page)[range].copy_from_slice(chunk);
             self.change(Change::Page(number, page));
             self.extend(number * PAGE_BYTES + end);

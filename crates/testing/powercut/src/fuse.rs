@@ -104,10 +104,8 @@ impl Filesystem for Fuse {
         _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let (name, node) = (
-            (parent.0, name.to_owned()),
-            Node::new(None, mode.bits().into(), owner.uid, owner.gid),
-        );
+        let name = (parent.0, name.to_owned());
+        let node = Node::new(None, mode.bits().into(), owner.uid, owner.gid);
         let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
         serve!(self, Writes, request, reply, create, |new| reply_entry(reply, &new));
     }
@@ -172,7 +170,8 @@ impl Filesystem for Fuse {
         if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
             return reply.error(fuser::Errno::EINVAL);
         }
-        let (from, to) = ((parent.0, name.to_owned()), (new_parent.0, new_name.to_owned()));
+        let from = (parent.0, name.to_owned());
+        let to = (new_parent.0, new_name.to_owned());
         let rename = move |device: &mut Device| device.tree.rename(from, to);
         serve!(self, Writes, request, reply, rename, |()| reply.ok());
     }
@@ -276,7 +275,8 @@ impl Filesystem for Fuse {
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let (listings, handle) = (Arc::clone(&self.listings), request.request_id().0);
+        let listings = Arc::clone(&self.listings);
+        let handle = request.request_id().0;
         let open = move |device: &mut Device| {
             device.tree.node(inode.0)?.handles += 1;
             let entries = device.tree.names.entries(inode.0);
@@ -325,8 +325,10 @@ impl Filesystem for Fuse {
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let device = self.device.lock();
-        let (all, free) = (device.capacity_bytes / PAGE_BYTES, device.free_bytes() / PAGE_BYTES);
-        let (inodes, page) = (u32::MAX.into(), PAGE_BYTES as u32);
+        let all = device.capacity_bytes / PAGE_BYTES;
+        let free = device.free_bytes() / PAGE_BYTES;
+        let inodes = u32::MAX.into();
+        let page = PAGE_BYTES as u32;
         reply.statfs(all, free, free, inodes, inodes, page, NAME_BYTES_MAX, page);
     }
 }

@@ -46,7 +46,8 @@ impl Mount {
             }
             _ => error,
         })?;
-        let ((alive, dropped), (report, reported)) = (mpsc::channel(), mpsc::channel());
+        let (alive, dropped) = mpsc::channel();
+        let (report, reported) = mpsc::channel();
         let mut this = Self { path: path.into(), notifier: None, watchdog: None, _alive: alive };
         let fuse = Fuse::new(Arc::clone(device));
         let session = Session::from_fd(fuse, channel.into(), SessionACL::All, Config::default())?;
@@ -92,7 +93,9 @@ impl Drop for Mount {
 /// Mounts a file system, and returns the channel for the kernel's requests.
 fn attach(path: &Path) -> io::Result<File> {
     let channel = File::options().read(true).write(true).open("/dev/fuse")?;
-    let (fd, user, group) = (channel.as_raw_fd(), geteuid().as_raw(), getegid().as_raw());
+    let fd = channel.as_raw_fd();
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
     let options = format!("fd={fd},rootmode=40000,user_id={user},group_id={group},allow_other");
     let flags = MountFlags::NOATIME | MountFlags::NODEV | MountFlags::NOSUID;
     mount("powercut", path, "fuse", flags, CString::new(options)?.as_c_str())?;

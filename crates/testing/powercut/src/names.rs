@@ -99,7 +99,8 @@ impl DirEntries {
     /// Makes the chosen changes durable, along with the earlier changes that they depend on:
     /// changes to the same names, and changes inside a directory that they remove.
     fn persist(&mut self, mut is_chosen: impl FnMut(&Change) -> bool) {
-        let (mut names, mut unlinked) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut unlinked = BTreeSet::new();
         let newest_first = self.unsynced.drain(..).rev();
         let (persisted, mut rest): (Vec<_>, Vec<_>) = newest_first.partition(|change| {
             let is_needed = |name: &EntryName| names.contains(name) || unlinked.contains(&name.0);

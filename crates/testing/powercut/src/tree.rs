@@ -119,7 +119,8 @@ impl Tree {
         self.nodes.retain(|inode, _| *inode == ROOT);
         self.names = DirEntries::default();
         let names = source.names.after_power_cut(loss);
-        let (mut renumbered, mut pending_dirs) = (BTreeMap::from([(ROOT, ROOT)]), vec![ROOT]);
+        let mut renumbered = BTreeMap::from([(ROOT, ROOT)]);
+        let mut pending_dirs = vec![ROOT];
         while let Some(directory) = pending_dirs.pop() {
             for (name, old) in names.entries(directory) {
                 let name = (renumbered[&directory], name.clone());

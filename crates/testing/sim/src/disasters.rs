@@ -221,9 +221,11 @@ impl DisasterRun<'_> {
     /// Has the first member of `group` acknowledge a write as the leader, and copies its log to the
     /// others.
     fn replicate(&mut self, group: &[usize]) -> Result<(), Violation> {
-        let (write, leader) = (self.random.next(), self.disk_mut(group[0]));
+        let write = self.random.next();
+        let leader = self.disk_mut(group[0]);
         if !leader.has_had_leader {
-            (leader.history, leader.has_had_leader) = (write, true);
+            leader.history = write;
+            leader.has_had_leader = true;
         }
         leader.timeline = leader.timeline.or_id(TimelineId(write));
         leader.log.push(write);
@@ -238,7 +240,8 @@ impl DisasterRun<'_> {
                 // A member stops if its committed entries conflict with the leader's. Model that as
                 // a new process.
                 let process = self.process_mut(at);
-                (process.run_id, process.backup_timer) = (write, VersionTimer::default());
+                process.run_id = write;
+                process.backup_timer = VersionTimer::default();
             }
             *self.disk_mut(at) = own.with_data_of(&leader);
             self.process_mut(at).must_force_if_alone &= group.len() == 1;
@@ -257,7 +260,8 @@ impl DisasterRun<'_> {
             if !other.removed.contains(&at) || other.history == own.history {
                 continue;
             }
-            let (timeline, replaced) = (other.timeline.clone(), vec![at as u64]);
+            let timeline = other.timeline.clone();
+            let replaced = vec![at as u64];
             let report = ClusterReport {
                 cluster: CLUSTER,
                 has_quorum: true,

@@ -100,7 +100,8 @@ impl Disk {
     /// Creates empty disks. `random` decides which unsynced data a crash discards.
     pub(crate) fn new(segment_bytes: u64, mut random: Random) -> Self {
         let log = LogDisk { files: SimulatedDisk::new(random.next()), segment_bytes };
-        let (engine, rot) = (MemDisk::new(), BitRot::default());
+        let engine = MemDisk::new();
+        let rot = BitRot::default();
         Self {
             random,
             log,
@@ -153,7 +154,8 @@ impl Disk {
 
     /// Marks the engine as lost. The member must not be running.
     pub(crate) fn lose_engine(&mut self) {
-        (self.has_engine, self.is_engine_lost) = (false, true);
+        self.has_engine = false;
+        self.is_engine_lost = true;
     }
 
     /// Removes the log and the engine. The member must not run.
@@ -166,7 +168,9 @@ impl Disk {
     /// Replaces the engine with a new one that contains these records.
     pub(crate) fn replace_engine(&mut self, records: &Records) {
         self.engine = MemDisk::new();
-        (self.has_engine, self.is_engine_lost, self.is_marked_outdated) = (true, false, false);
+        self.has_engine = true;
+        self.is_engine_lost = false;
+        self.is_marked_outdated = false;
         let engine = MemBackend::open(&self.engine).expect("a new disk is not in use");
         engine.replace(&mut RecordsReader::new(records)).expect("a new disk does not fail");
         if self.full {
@@ -186,7 +190,8 @@ impl Disk {
     /// Replaces the directory with a copy. The member must not run.
     pub(crate) fn restore(&mut self, backup: &DataDirCopy) {
         self.replace_log_disk();
-        let (files, directory) = (&self.log.files, Path::new(DIRECTORY));
+        let files = &self.log.files;
+        let directory = Path::new(DIRECTORY);
         let write = || {
             files.create_dir(directory)?;
             for (path, image) in &backup.log {
@@ -285,7 +290,8 @@ impl Disk {
 
     /// Makes the engine fail from now on.
     pub(crate) fn fail_engine(&mut self) {
-        let (doing, error) = ("writing".into(), "the disk failed".into());
+        let doing = "writing".into();
+        let error = "the disk failed".into();
         self.engine.fail(backend::Fault::Io { doing, error });
         self.expects_fault = true;
     }

@@ -101,7 +101,8 @@ impl Engine {
     /// Silently changes the value of the nth key version, modulo their number, as if memory had
     /// failed before the checksum was computed. Returns whether a value has changed.
     pub(crate) fn alter_value(&self, nth: usize) -> bool {
-        let (mut versions, all) = (Vec::new(), (Bound::Unbounded, Bound::Unbounded));
+        let mut versions = Vec::new();
+        let all = (Bound::Unbounded, Bound::Unbounded);
         let visit = &mut |key: &[u8], value: &[u8]| {
             versions.extend(with_wrong_value(value).map(|value| (key.to_vec(), value)));
             Step::Next
@@ -110,7 +111,8 @@ impl Engine {
         let read = view.scan(REVISIONS, all, Direction::Ascending, Projection::Records, visit);
         read.expect("reading from memory does not fail");
         let Some(nth) = nth.checked_rem(versions.len()) else { return false };
-        let ((key, value), mut batch) = (versions.swap_remove(nth), Batch::new());
+        let (key, value) = versions.swap_remove(nth);
+        let mut batch = Batch::new();
         batch.put(REVISIONS, key, value);
         self.memory.write(batch).is_ok()
     }

@@ -75,9 +75,10 @@ pub(crate) fn run(
     tally: &mut Tally,
     log: &mut RunLog,
 ) -> Result<(), Violation> {
-    let (bootstrap_count, fault_permille) =
-        (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[20, 60, 150]));
-    let (restores, learners_max) = (random.permille(700), usize::MAX);
+    let bootstrap_count = *random.pick(&[1, 3, 3, 3, 5]);
+    let fault_permille = *random.pick(&[20, 60, 150]);
+    let restores = random.permille(700);
+    let learners_max = usize::MAX;
     let mut fleet = Fleet {
         flags: StartFlags {
             autopilot: true,
@@ -186,13 +187,17 @@ impl Fleet<'_> {
         match self.random.below(4) {
             0 if machine.files.log.is_some() => machine.files.has_engine = false,
             1 if machine.files.has_engine => machine.files.log = None,
-            _ => (machine.files, machine.has_set_aside_data) = (DataDir::default(), false),
+            _ => {
+                machine.files = DataDir::default();
+                machine.has_set_aside_data = false;
+            }
         }
         true
     }
 
     fn step(&mut self, at: usize) -> Result<(), Violation> {
-        let (machine, flags) = (&mut self.machines[at], self.flags);
+        let machine = &mut self.machines[at];
+        let flags = self.flags;
         let event = match machine.process.as_ref().map(|(_, effect)| effect.clone()) {
             None => Event::Done,
             Some(Effect::Exit { refusal, next }) => {
@@ -283,7 +288,8 @@ impl Fleet<'_> {
         let files = &mut self.machines[at].files;
         match effect {
             Effect::Inspect => {
-                let (has_engine, has_log) = (files.has_engine, files.log.is_some());
+                let has_engine = files.has_engine;
+                let has_log = files.log.is_some();
                 let note = files.note.map(|note| (note, String::new()));
                 return Ok(Event::Inspected(DataDirKind::Etcdd(DataDirContents {
                     has_engine,
@@ -372,7 +378,8 @@ impl Fleet<'_> {
         }
         let has_quorum = self.listed_member(at).is_some() && self.has_quorum(at);
         let known = if has_quorum { Some(&self.cluster) } else { machine.files.data.as_ref() };
-        let (cluster, known) = (machine.files.log?.cluster.0, known.cloned().unwrap_or_default());
+        let cluster = machine.files.log?.cluster.0;
+        let known = known.cloned().unwrap_or_default();
         Some(MachinePresence::Running(ClusterReport { cluster, has_quorum, admits: true, ..known }))
     }
 
@@ -385,7 +392,8 @@ impl Fleet<'_> {
         ensure!(holder.is_none(), "machine {at} founds a cluster, but {holder:?} has data");
         self.machines[at].presence = Some(MachinePresence::Occupied("founds the cluster".into()));
         members.iter_mut().for_each(|member| member.id = self.random.next());
-        let (node, cluster) = (NodeId(members[at].id), self.random.next());
+        let node = NodeId(members[at].id);
+        let cluster = self.random.next();
         self.cluster =
             ClusterReport { cluster, members: members.clone(), ..ClusterReport::default() };
         Ok(InitialCluster { identity: Identity { node, cluster: ClusterId(cluster) }, members })
@@ -411,7 +419,9 @@ impl Fleet<'_> {
         self.tally.count("fleet: repaired");
         self.replicate(at);
         let files = &mut self.machines[at].files;
-        (files.has_engine, files.note, files.data) = (true, None, Some(self.cluster.clone()));
+        files.has_engine = true;
+        files.note = None;
+        files.data = Some(self.cluster.clone());
         Event::Done
     }
 
@@ -466,7 +476,9 @@ impl Machine {
     }
 
     fn exit(&mut self) {
-        (self.process, self.presence, self.is_running) = (None, None, false);
+        self.process = None;
+        self.presence = None;
+        self.is_running = false;
     }
 }
 
@@ -479,8 +491,8 @@ impl DataDir {
     }
 
     fn summary(&self) -> LogSummary {
-        let (identity, last) =
-            (self.log.expect("a start opens only a log that exists"), self.last());
+        let identity = self.log.expect("a start opens only a log that exists");
+        let last = self.last();
         let hard_state = HardState { term: last.term, commit: last.index, ..HardState::default() };
         LogSummary { identity, start: Position::default(), last, hard_state }
     }
@@ -488,6 +500,7 @@ impl DataDir {
 
 /// Returns the member for a machine. The machine's index is its name and its peer URL.
 fn member_at(at: usize) -> Member {
-    let (name, peer_urls) = (at.to_string(), vec![at.to_string()]);
+    let name = at.to_string();
+    let peer_urls = vec![at.to_string()];
     Member { id: 0, peer_urls, is_learner: false, name, client_urls: Vec::new() }
 }

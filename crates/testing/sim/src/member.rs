@@ -299,8 +299,9 @@ impl Member {
             node::StartPositions { applied: machine.0.applied(), log: opened.marker.position };
         let local = self.clock.read(now);
         self.revision_times.reset(local, machine.0.revision());
-        let (name, release, binds_proposals) =
-            ((self.id, self.incarnation), self.release, self.binds_proposals);
+        let name = (self.id, self.incarnation);
+        let release = self.release;
+        let binds_proposals = self.binds_proposals;
         let options =
             running::RunOptions { name, seed, release, binds_proposals, ignores_peers, parameters };
         self.running =
@@ -332,7 +333,8 @@ impl Member {
         self.close();
         self.disk.replace_engine(records);
         self.durable.record_snapshot(copy.position.index);
-        (self.installing, self.lost_data) = (None, Vec::new());
+        self.installing = None;
+        self.lost_data = Vec::new();
         Ok(())
     }
 
@@ -344,7 +346,9 @@ impl Member {
 
     /// Stops delaying syncs that start from now on.
     pub(crate) fn end_sync_delays(&mut self) {
-        (self.syncs_to_stall, self.stalled_until, self.slow_until) = (0, Time::ZERO, Time::ZERO);
+        self.syncs_to_stall = 0;
+        self.stalled_until = Time::ZERO;
+        self.slow_until = Time::ZERO;
     }
 
     /// Returns whether the member is running, or is in an offline repair.
@@ -435,14 +439,18 @@ impl Member {
 
     /// Simulates a clean exit. Unsynced data stays in the page cache here too.
     pub(crate) fn close(&mut self) {
-        (self.running, self.offline, self.paused) = (None, None, None);
+        self.running = None;
+        self.offline = None;
+        self.paused = None;
         self.disk.kill();
     }
 
     /// Stops the member in the middle of its work, so that it cannot write anything more.
     fn halt(&mut self) {
         self.disk.cut_power();
-        (self.running, self.offline, self.paused) = (None, None, None);
+        self.running = None;
+        self.offline = None;
+        self.paused = None;
     }
 
     /// Whether the entry would survive a power failure of this member, or would have before its

@@ -96,7 +96,8 @@ impl Lease {
 impl Default for Model {
     fn default() -> Self {
         let keyspace = Keyspace::default();
-        let (leases, users) = (BTreeMap::new(), vec![(Index(0), AuthModel::default())]);
+        let leases = BTreeMap::new();
+        let users = vec![(Index(0), AuthModel::default())];
         let states = vec![keyspace.revisions()];
         Self {
             keyspace,
@@ -247,7 +248,8 @@ impl Model {
             let lease =
                 Lease { granted: index, checkpoints: Vec::new(), ttl_s, keys: BTreeSet::new() };
             self.leases.insert(request.id, lease);
-            let (header, id) = (self.header(), request.id);
+            let header = self.header();
+            let id = request.id;
             let granted = LeaseGrantResponse { header, id, ttl: ttl_s, ..Default::default() };
             return Ok(Outcome::LeaseGrant(granted));
         }
@@ -315,7 +317,8 @@ impl Model {
         if !is_possible || expected.alarm != command.alarm {
             return Err(Refusal::Unsupported);
         }
-        (self.is_mixed, self.level) = (reopens, if reopens { 0 } else { Level::MIGRATION.0 });
+        self.is_mixed = reopens;
+        self.level = if reopens { 0 } else { Level::MIGRATION.0 };
         self.floors.push(index);
         if reopens {
             for lease in self.leases.values_mut() {
@@ -389,7 +392,8 @@ impl Model {
             self.keyspace.delete(&one.key);
         }
         let prev_kvs = removed.iter().filter(|_| request.prev_kv).map(encode_record).collect();
-        let (header, deleted) = (self.header(), removed.len() as i64);
+        let header = self.header();
+        let deleted = removed.len() as i64;
         proto::spliced::DeleteRangeResponse { header, deleted, prev_kvs }
     }
 

@@ -118,7 +118,8 @@ impl World {
             FaultKind::Mend => return Ok(self.network.heal_all()),
             FaultKind::MendOne => return Ok(self.network.heal_one(&mut self.nemesis)),
             FaultKind::MoveLeader if is_up => {
-                let (ticket, to) = (self.clients.next_ticket(), *self.nemesis.pick(ids));
+                let ticket = self.clients.next_ticket();
+                let to = *self.nemesis.pick(ids);
                 self.send_to_node(target, Event::Transfer { ticket, to })?;
             }
             FaultKind::Partition => return Ok(self.network.partition(ids, &mut self.nemesis)),
@@ -231,7 +232,8 @@ impl World {
             let until = self.now + span;
             let pause = (span >= Duration::from_secs(1)).then_some(self.now..until);
             let member = self.member(id);
-            (member.paused, member.long_pause) = (Some(until), pause);
+            member.paused = Some(until);
+            member.long_pause = pause;
         }
         pauses
     }
@@ -274,7 +276,8 @@ impl World {
             }
             _ => false,
         });
-        let (mut notified, any) = (Vec::new(), !lost.is_empty());
+        let mut notified = Vec::new();
+        let any = !lost.is_empty();
         for event in lost {
             match event {
                 WorldEvent::Frame { from, to, .. } => {
@@ -316,11 +319,12 @@ impl World {
     fn stop_cleanly(&mut self, id: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
         let running = self.members[&id].running.as_ref();
         if running.is_some_and(RunningMember::is_leader) {
-            let (ticket, to) = (self.clients.next_ticket(), *self.nemesis.pick(ids));
+            let ticket = self.clients.next_ticket();
+            let to = *self.nemesis.pick(ids);
             self.send_to_node(id, Event::Transfer { ticket, to })?;
         }
-        let (delay, incarnation) =
-            (self.nemesis.duration(&millis(0, 1_000)), self.members[&id].incarnation);
+        let delay = self.nemesis.duration(&millis(0, 1_000));
+        let incarnation = self.members[&id].incarnation;
         self.schedule_after(delay, WorldEvent::Stop { node: id, incarnation });
         Ok(false)
     }

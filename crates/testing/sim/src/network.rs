@@ -53,8 +53,11 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(parameters: NetworkParameters, random: Random) -> Self {
-        let (cut, last_arrival, tally) = (BTreeSet::new(), BTreeMap::new(), Tally::default());
-        let (slow, last_bound) = (BTreeMap::new(), BTreeMap::new());
+        let cut = BTreeSet::new();
+        let last_arrival = BTreeMap::new();
+        let tally = Tally::default();
+        let slow = BTreeMap::new();
+        let last_bound = BTreeMap::new();
         Self { parameters, random, cut, slow, last_arrival, last_bound, disturbed: 0, tally }
     }
 
@@ -259,7 +262,8 @@ impl Network {
 
     /// Restores all links. Returns whether any was cut or slow.
     pub(crate) fn heal_all(&mut self) -> bool {
-        let (cut, slow) = (std::mem::take(&mut self.cut), std::mem::take(&mut self.slow));
+        let cut = std::mem::take(&mut self.cut);
+        let slow = std::mem::take(&mut self.slow);
         !cut.is_empty() || !slow.is_empty()
     }
 

@@ -336,7 +336,8 @@ impl Parameters {
         drawn.faults.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
         drawn.faults.retain(|_| random.permille(retain_permille));
         add_groups(&mut drawn.faults, &AUTOPILOT_GROUPS, random);
-        (drawn.failover.at_newest_level, drawn.starts.is_strict) = (true, random.permille(700));
+        drawn.failover.at_newest_level = true;
+        drawn.starts.is_strict = random.permille(700);
         let replace_after = random.duration(&millis(1_000, 8_000));
         Self {
             consensus,
@@ -484,10 +485,12 @@ impl Parameters {
         self.fault_every = random.pick(&[millis(100, 1_000), millis(500, 2_500)]).clone();
         self.downtime = millis(10, 500);
         // With these, a follower that misses a few entries needs a snapshot.
-        (self.kept_entries, self.engine_sync) = (*random.pick(&[0, 0, 1_000]), millis(10, 200));
+        self.kept_entries = *random.pick(&[0, 0, 1_000]);
+        self.engine_sync = millis(10, 200);
         self.checkpoint_every = random.permille(400).then_some(Duration::from_secs(1));
         self.network.late_forward_permille = *random.pick(&[0, 50, 200]);
-        (self.failover.at_newest_level, self.failover.renews_at_leader) = (true, true);
+        self.failover.at_newest_level = true;
+        self.failover.renews_at_leader = true;
         // With all the other faults, there would seldom be a leader to lose.
         let retain_permille = *random.pick(&[0, 0, 300]);
         self.faults.retain(|kind| !DAMAGE.contains(kind) && random.permille(retain_permille));
@@ -512,7 +515,8 @@ impl Parameters {
             is_lossy: random.permille(300),
             expiry_rounds: *random.pick(&[1, 2, lifecycle::registration::EXPIRY_ROUNDS]),
         };
-        let (consensus, reads) = (ConsensusKind::Journal, ReadPolicy::Quorum);
+        let consensus = ConsensusKind::Journal;
+        let reads = ReadPolicy::Quorum;
         Self {
             consensus,
             reads,

@@ -12,7 +12,8 @@ use crate::parameters::Parameters;
 #[must_use]
 pub fn can_trigger(bug: PlantedBug, seed: u64, consensus: ConsensusKind) -> bool {
     let parameters = Parameters::from_seed(seed, consensus);
-    let (has, starts) = (|kind| parameters.faults.contains(&kind), parameters.starts);
+    let has = |kind| parameters.faults.contains(&kind);
+    let starts = parameters.starts;
     match bug {
         PlantedBug::AdditionUnchecked => has(FaultKind::AddMember) && starts.is_strict,
         PlantedBug::DowngradeEndsEarly => has(FaultKind::Downgrade),

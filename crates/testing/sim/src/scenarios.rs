@@ -150,8 +150,9 @@ impl Scenario {
     fn start(parameters: Parameters) -> Self {
         let mut world =
             World::with_parameters(parameters, 0, &Options { keeps_log: true, ..Options::new(0) });
-        (world.injects_faults, world.clients_stopped, world.finishes_upgrades) =
-            (false, true, false);
+        world.injects_faults = false;
+        world.clients_stopped = true;
+        world.finishes_upgrades = false;
         let mut scenario = Self(world);
         scenario.expect_ok(|world| world.start_cluster());
         scenario
@@ -302,7 +303,9 @@ impl Scenario {
     /// Transfers the leadership, and waits until the new leader's followers know it.
     #[track_caller]
     fn move_leader(&mut self, id: u64) {
-        let (from, ticket, to) = (NodeId(self.leader()), self.0.clients.next_ticket(), NodeId(id));
+        let from = NodeId(self.leader());
+        let ticket = self.0.clients.next_ticket();
+        let to = NodeId(id);
         self.expect_ok(|world| world.send_to_node(from, Event::Transfer { ticket, to }));
         self.wait_until("the leadership has moved", |world| leader(world) == Some(to));
         self.run_for(200 * MILLISECOND);

@@ -127,7 +127,8 @@ impl MemberStore {
         caller: Caller<'_>,
         lease: i64,
     ) -> Result<Result<(), Refusal>, MemberStop> {
-        let (published, mut permits) = (self.published(), self.permits.borrow_mut());
+        let published = self.published();
+        let mut permits = self.permits.borrow_mut();
         let key = (caller.user.to_owned(), lease);
         if permits.get(&key).is_some_and(|permit| permit.is_valid(&published, caller)) {
             return Ok(Ok(()));
@@ -257,11 +258,13 @@ pub(crate) fn load(
 /// keys. Compaction progress is excluded, because it differs between members.
 pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
     let reader = published.snapshot.reader();
-    let (newest, oldest) = (reader.newest(), reader.compacted().max(Revision(1)));
+    let newest = reader.newest();
+    let oldest = reader.compacted().max(Revision(1));
     let mut hasher = TraceHasher::new();
     for at in [newest, Revision(newest.0 - 3).max(oldest), oldest] {
         hasher.add(&at.0.to_le_bytes());
-        let (order, projection) = (Direction::Ascending, Projection::Records);
+        let order = Direction::Ascending;
+        let projection = Projection::Records;
         let walk = mvcc::Walk { order, projection, ahead: usize::MAX };
         or_stop(reader.scan(&mvcc::Interval::all(), at, walk, &mut |found| {
             hasher.add(found.bytes());

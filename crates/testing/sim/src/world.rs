@@ -321,9 +321,11 @@ impl World {
     fn bootstrap_entries(&self) -> Vec<Entry> {
         let members: Vec<state::Member> =
             self.bootstrap_ids().into_iter().map(member_record).collect();
-        let (mut entries, term) = (state::bootstrap(&members), Term(1));
+        let mut entries = state::bootstrap(&members);
+        let term = Term(1);
         for command in self.initial_commands() {
-            let (kind, index) = (EntryKind::Normal, Index(entries.len() as u64).next());
+            let kind = EntryKind::Normal;
+            let index = Index(entries.len() as u64).next();
             entries.push(Entry { kind, term, index, data: state::encode(&command) });
         }
         entries
@@ -408,7 +410,8 @@ impl World {
         what: MemberEvent,
     ) {
         let member = self.members.get_mut(&id).expect("members are never deleted");
-        let (delay, incarnation) = (member.random.duration(&range), member.incarnation);
+        let delay = member.random.duration(&range);
+        let incarnation = member.incarnation;
         self.schedule_after(delay, WorldEvent::Member { node: id, incarnation, what });
     }
 }

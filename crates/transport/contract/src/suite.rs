@@ -573,7 +573,8 @@ fn a_snapshot_with_a_read_error_fails(world: &mut dyn World) {
 
 fn a_concurrent_snapshot_fails_immediately(world: &mut dyn World) {
     let (one, _two) = pair(world);
-    let (mut slow, gate) = (ChunkSource::new(&["slow"]), Arc::new(Once::new()));
+    let mut slow = ChunkSource::new(&["slow"]);
+    let gate = Arc::new(Once::new());
     slow.gate = Some(gate.clone());
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(slow));
     one.transport.send_snapshot(TWO, Bytes::new(), Box::new(ChunkSource::new(&["second"])));

@@ -41,7 +41,8 @@ fn passes_the_suite() {
 fn injected_faults_take_effect() {
     let network = Network::default();
     let events = suite::Recorder::new();
-    let (one, two) = (NodeId(1), NodeId(2));
+    let one = NodeId(1);
+    let two = NodeId(2);
     let sender = network.join(ClusterId(7), one, suite::Recorder::new());
     let _receiver = network.join(ClusterId(7), two, events.clone());
     sender.set_peers(&[Peer { id: two, urls: vec![] }]);

@@ -18,7 +18,8 @@ pub fn decode_frames(
     bytes_max: usize,
 ) -> [Vec<Bytes>; 2] {
     StreamKind::ALL.map(|kind| {
-        let (mut decoder, mut frames) = (StreamDecoder::new(kind, from, to, bytes_max), Vec::new());
+        let mut decoder = StreamDecoder::new(kind, from, to, bytes_max);
+        let mut frames = Vec::new();
         for chunk in chunks {
             decoder.push(chunk);
             while let Some(polled) = decoder.poll().transpose() {

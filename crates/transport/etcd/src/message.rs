@@ -127,7 +127,8 @@ fn lane_of(kind: MessageType) -> Option<Lane> {
 /// Checks the number and size of the nested messages before they are decoded, because they can take
 /// far more memory than their encoding.
 fn check_nested_sizes(mut rest: &[u8]) -> Result<(), &'static str> {
-    let (mut entries, mut snapshot_bytes) = (0, 0);
+    let mut entries = 0;
+    let mut snapshot_bytes = 0;
     while !rest.is_empty() {
         let before = rest.len();
         let (field, wire_type) = decode_key(&mut rest).map_err(|_| MALFORMED)?;

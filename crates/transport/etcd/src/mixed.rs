@@ -60,12 +60,13 @@ impl MixedTransport {
         sink: Arc<dyn Sink>,
         native: impl FnOnce(Arc<dyn Sink>) -> Arc<dyn Transport>,
     ) -> Self {
-        let (id, routes) = (options.id, Arc::new(RouteTable::default()));
+        let id = options.id;
+        let routes = Arc::new(RouteTable::default());
         let filter = |protocol| {
             Arc::new(FilteringSink::new(protocol, Arc::clone(&routes), Arc::clone(&sink)))
         };
-        let (native_filter, etcd_filter) =
-            (filter(TransportKind::Native), filter(TransportKind::Etcd));
+        let native_filter = filter(TransportKind::Native);
+        let etcd_filter = filter(TransportKind::Etcd);
         let native = native(Arc::clone(&native_filter) as _);
         native_filter.track_native_connections(&native);
         let prober = Prober::new(security, options.connect_timeout, options.local_address)
@@ -85,7 +86,8 @@ impl MixedTransport {
     fn update_routes(&self, state: &mut MixedState, initial_route: RouteKind) {
         let MixedState { status, peers, probes } = state;
         let routes = &self.transports.routes;
-        let (mut table, mut new_routes) = (BTreeMap::new(), Vec::new());
+        let mut table = BTreeMap::new();
+        let mut new_routes = Vec::new();
         for peer in peers.iter().filter(|_| status.mixed_version.is_some()) {
             let route = match routes.get(peer.id) {
                 Some(route) if route.peer == *peer => route,
@@ -105,7 +107,8 @@ impl MixedTransport {
         routes.replace(status.mixed_version.is_some().then_some(table));
         self.transports.publish_etcd_peers();
         for route in new_routes {
-            let (id, mut task) = (route.peer.id, JoinSet::new());
+            let id = route.peer.id;
+            let mut task = JoinSet::new();
             task.spawn_on(Arc::clone(&self.transports).run_probe_loop(route), &self.runtime);
             probes.insert(id, task);
         }

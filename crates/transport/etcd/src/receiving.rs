@@ -24,7 +24,8 @@ pub(crate) const TO_MISMATCH: &str = "to field mismatch";
 /// Keeps one of the peer's streams open for as long as that peer is reached with etcd's protocol.
 /// Runs until the task is dropped.
 pub(crate) async fn run(link: &EtcdLink, kind: StreamKind) {
-    let (dialer, id) = (&link.local.dialer, link.peer.id);
+    let dialer = &link.local.dialer;
+    let id = link.peer.id;
     loop {
         dialer.wait_until(move |routing| routing.should_dial(id)).await;
         tokio::select! {

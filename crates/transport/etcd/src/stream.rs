@@ -146,7 +146,8 @@ impl StreamDecoder {
                     let Some(count) = self.peek_u64(1) else { return Ok(None) };
                     let count = checked_length(count, ENTRIES_MAX).ok_or(TOO_LONG)?;
                     self.buffer.advance(1 + U64_BYTES);
-                    let (entries, bytes_left) = (Vec::new(), self.bytes_max);
+                    let entries = Vec::new();
+                    let bytes_left = self.bytes_max;
                     self.continuation = Some(PartialAppend { count, entries, bytes_left });
                 }
                 Some(FULL_APPEND) => {

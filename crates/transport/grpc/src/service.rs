@@ -118,7 +118,8 @@ pub(crate) struct IncomingLane {
 impl IncomingLane {
     /// Validates the caller and the lane name in a request's metadata.
     pub(crate) fn admit(peers: &Arc<GrpcPeers>, metadata: &MetadataMap) -> Result<Self, Status> {
-        let (from, lane) = (admit(peers, metadata)?, wire::read_lane(metadata)?);
+        let from = admit(peers, metadata)?;
+        let lane = wire::read_lane(metadata)?;
         let meter = peers.local().meters.for_peer(from);
         let stream_guard = peers.get(from).map(|remote| remote.link.track_incoming());
         Ok(Self { peers: Arc::clone(peers), from, lane, meter, _stream_guard: stream_guard })

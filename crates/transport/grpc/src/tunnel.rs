@@ -79,7 +79,8 @@ pub(crate) async fn open(link: &GrpcLink) -> Result<Box<dyn Stream>, StdError> {
 /// Returns the tunnel endpoints, which serve `tunneled_routes` inside each tunnel. The tunnels
 /// close when the last clone of the router is dropped.
 pub(crate) fn router(peers: Arc<GrpcPeers>, tunneled_routes: Router) -> Router {
-    let (tunnels, local) = (Arc::new(Mutex::new(JoinSet::new())), Arc::clone(peers.local()));
+    let tunnels = Arc::new(Mutex::new(JoinSet::new()));
+    let local = Arc::clone(peers.local());
     let accept = move |Path(id): Path<String>, headers: HeaderMap| async move {
         let reader = connect_back(&peers, &id, headers).await?;
         let mut tunnels = tunnels.lock();
@@ -190,8 +191,8 @@ async fn open_download(link: &GrpcLink, url: &str, path: &str) -> Result<DuplexS
     let (mut close_detector, mut pipe) = tokio::io::split(pipe);
     // The task stops when the response ends, or when the other end of the pipe is dropped.
     tokio::spawn(async move {
-        let (_connection, mut chunks) =
-            (connection, Body::new(response.into_body()).into_data_stream());
+        let _connection = connection;
+        let mut chunks = Body::new(response.into_body()).into_data_stream();
         let copy_body = async {
             while let Some(Ok(chunk)) = chunks.next().await
                 && pipe.write_all(&chunk).await.is_ok()

@@ -67,7 +67,8 @@ fn one_connection_is_tried_at_a_time() {
 
 #[test]
 fn connections_come_from_the_local_address() {
-    let (proxy, from) = (bind_proxy(), IpAddr::from([127, 0, 0, 3]));
+    let proxy = bind_proxy();
+    let from = IpAddr::from([127, 0, 0, 3]);
     let (grpc, runtime) = start_member(&proxy, Some(from));
     let (_, address) = proxy.accept().expect("the member dials the peer");
     assert_eq!(address.ip(), from);

@@ -189,11 +189,13 @@ fn passes_the_suite_over_tls_with_only_http2() {
 fn frames_stay_in_order_when_lanes_move_to_upgraded_connections() {
     const IN_FLIGHT: usize = 1_000;
     for mut world in [Loopback::default(), Loopback::with_tls(UpgradeSupport::Served)] {
-        let (events, peers) = (Recorder::new(), [world.peer(LOCAL), world.peer(PEER)]);
+        let events = Recorder::new();
+        let peers = [world.peer(LOCAL), world.peer(PEER)];
         let local = world.start(ClusterId(0xc1), LOCAL, Recorder::new());
         let _peer = world.start(ClusterId(0xc1), PEER, events.clone());
         local.set_peers(&peers);
-        let (connections, mut sent) = (Arc::clone(&world.port(PEER).http_connections), Vec::new());
+        let connections = Arc::clone(&world.port(PEER).http_connections);
+        let mut sent = Vec::new();
         until("all lanes are upgraded, so only the RPC connection uses HTTP", || {
             for number in sent.len()..sent.len() + 5 * IN_FLIGHT {
                 let frame = Bytes::from(format!("{number:200}"));
@@ -245,7 +247,9 @@ impl SplitMember {
             let runtime_result = Builder::new_multi_thread().worker_threads(1).enable_all().build();
             runtime_result.expect("a runtime can be built")
         };
-        let (incoming, outgoing, events) = (runtime(), runtime(), Recorder::new());
+        let incoming = runtime();
+        let outgoing = runtime();
+        let events = Recorder::new();
         let options = Timeouts::Unlimited.options(ClusterId(0xc1), id, Vec::new());
         let security = tls::Settings::default();
         let grpc = Grpc::new(options, &security, outgoing.handle().clone(), events.clone());
@@ -267,9 +271,10 @@ const PEER: NodeId = NodeId(2);
 
 /// Starts two members, and waits until they are connected in both directions.
 fn connected_pair() -> (SplitMember, SplitMember) {
-    let (local_address, peer_address) = (free_address(), free_address());
-    let (local, peer) =
-        (SplitMember::start(LOCAL, &local_address), SplitMember::start(PEER, &peer_address));
+    let local_address = free_address();
+    let peer_address = free_address();
+    let local = SplitMember::start(LOCAL, &local_address);
+    let peer = SplitMember::start(PEER, &peer_address);
     local.grpc.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{peer_address}")] }]);
     peer.grpc.set_peers(&[Peer { id: LOCAL, urls: vec![format!("http://{local_address}")] }]);
     until("both are connected", || {

@@ -51,7 +51,8 @@ impl DialBackoff {
         if let Some(reason) = self.recent_failure() {
             return Err(reason);
         }
-        let (start, outcome) = (Instant::now(), connect.await);
+        let start = Instant::now();
+        let outcome = connect.await;
         if let Err(reason) = &outcome {
             let mut failure = self.failure.lock();
             let backoff = match &*failure {

@@ -97,7 +97,8 @@ impl LaneQueue {
     pub fn replace_reader(self: &Arc<Self>) -> QueueReader {
         let mut state = self.lock();
         state.generation += 1;
-        let (generation, waker) = (state.generation, state.waker.take());
+        let generation = state.generation;
+        let waker = state.waker.take();
         // Release the lock first, because the waker may poll its reader inline.
         drop(state);
         // Wake the previous reader, so that it sees that it has been replaced.

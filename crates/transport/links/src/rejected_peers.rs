@@ -45,7 +45,8 @@ mod tests {
     use crate::{HelloRejection, PeerHello};
 
     fn caller(cluster: u64, from: u64) -> PeerHello {
-        let (cluster, from) = (ClusterId(cluster), NodeId(from));
+        let cluster = ClusterId(cluster);
+        let from = NodeId(from);
         PeerHello { cluster, from, to: NodeId(1), urls: Vec::new() }
     }
 

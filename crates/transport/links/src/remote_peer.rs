@@ -120,7 +120,8 @@ impl<D: Dialer> RemotePeer<D> {
         let Ok(permit) = Arc::clone(&self.link.call_permits).try_acquire_owned() else { return };
         let link = Arc::clone(&self.link);
         self.spawn(async move {
-            let (timeout, meter) = (link.local.options.call_timeout, Arc::clone(&link.meter));
+            let timeout = link.local.options.call_timeout;
+            let meter = Arc::clone(&link.meter);
             let bytes = request.len();
             let call = time::timeout(timeout, send(link, request));
             pending.result = call.await.unwrap_or(Err(CallError::TimedOut));

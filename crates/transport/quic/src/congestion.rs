@@ -32,7 +32,8 @@ pub(crate) struct CubicOrBbrFactory {
 impl CubicOrBbrFactory {
     /// Creates a factory. `initial_window` is the congestion window of a new connection, in bytes.
     pub(crate) fn new(initial_window: u64) -> Self {
-        let (mut cubic, mut bbr) = (CubicConfig::default(), BbrConfig::default());
+        let mut cubic = CubicConfig::default();
+        let mut bbr = BbrConfig::default();
         cubic.initial_window(initial_window);
         bbr.initial_window(initial_window);
         Self { cubic: Arc::new(cubic), bbr: Arc::new(bbr) }

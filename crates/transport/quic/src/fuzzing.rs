@@ -7,7 +7,8 @@ use crate::wire::{RecordDecoder, read_hello, write_hello};
 
 /// Decodes the chunks of a lane's stream, and returns the frames up to the first error.
 pub fn decode_frames(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
-    let (mut decoder, mut frames) = (RecordDecoder::new(bytes_max), Vec::new());
+    let mut decoder = RecordDecoder::new(bytes_max);
+    let mut frames = Vec::new();
     for chunk in chunks {
         if decoder.decode(Bytes::copy_from_slice(chunk), |frame| frames.push(frame)).is_err() {
             break;

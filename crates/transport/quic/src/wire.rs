@@ -144,7 +144,8 @@ pub(crate) fn write_hello(hello: &PeerHello, incarnation: u64) -> Bytes {
 /// Decodes a hello, and returns it with the caller's incarnation.
 pub(crate) fn read_hello(mut record: Bytes) -> Result<(PeerHello, u64), StreamFailure> {
     let cluster = ClusterId(read_u64(&mut record)?);
-    let (from, to) = (NodeId(read_u64(&mut record)?), NodeId(read_u64(&mut record)?));
+    let from = NodeId(read_u64(&mut record)?);
+    let to = NodeId(read_u64(&mut record)?);
     let incarnation = read_u64(&mut record)?;
     if cluster.0 == 0 || from.0 == 0 || to.0 == 0 {
         return Err(StreamFailure::Violation("an id is zero"));
@@ -221,7 +222,8 @@ pub(crate) async fn read_snapshot_message(
             let mut end = [0; 16];
             stream.read_exact(&mut end).await?;
             let mut end = &end[..];
-            let (bytes, checksum) = (end.get_u64(), end.get_u64());
+            let bytes = end.get_u64();
+            let checksum = end.get_u64();
             let checksum = u32::try_from(checksum);
             let checksum =
                 checksum.map_err(|_| StreamFailure::Violation("a checksum is too large"))?;

@@ -119,7 +119,8 @@ async fn try_ranges(client: &mut Client, scope: &str) {
 /// Reads a range as a stream. Returns the names of the keys and their count.
 async fn stream(client: &Client, scope: &str, options: GetOptions) -> Result<(String, i64), Error> {
     let mut stream = client.kv_client().get_stream(scope, Some(options)).await?;
-    let (mut all, mut count) = (String::new(), 0);
+    let mut all = String::new();
+    let mut count = 0;
     while let Some(chunk) = stream.message().await? {
         all += &names(&chunk);
         count = chunk.count();
@@ -162,8 +163,10 @@ async fn try_compaction(client: &mut Client, key: &str) {
 }
 
 pub async fn try_txn(client: &mut Client, prefix: &str) {
-    let (a, b) = (format!("{prefix}a"), format!("{prefix}b"));
-    let (a, b) = (a.as_str(), b.as_str());
+    let a = format!("{prefix}a");
+    let b = format!("{prefix}b");
+    let a = a.as_str();
+    let b = b.as_str();
     let created = put(client, a, "1").await;
     let lease = client.lease_grant(3600, None).await.expect("grant").id();
     let leased = PutOptions::new().with_lease(lease);

@@ -93,7 +93,8 @@ pub async fn try_lease(client: &mut Client, prefix: &str) {
 }
 
 pub async fn try_lock_and_election(client: &mut Client, name: &str) {
-    let (one, two) = (grant(client, 3600).await, grant(client, 3600).await);
+    let one = grant(client, 3600).await;
+    let two = grant(client, 3600).await;
     let lock = |lease| Some(LockOptions::new().with_lease(lease));
     let first = match client.lock(name, lock(one)).await {
         Err(error) if is_missing(&error) => {

@@ -73,7 +73,8 @@ pub async fn try_watch(client: &mut Client, prefix: &str) {
 
 /// Tests several watches with client-assigned IDs on one stream.
 async fn try_one_stream(client: &mut Client, prefix: &str) {
-    let (one, two) = (format!("{prefix}one"), format!("{prefix}two"));
+    let one = format!("{prefix}one");
+    let two = format!("{prefix}two");
     let mut stream = open(client, &one, WatchOptions::new().with_watch_id(7)).await;
     stream.watch(two.as_str(), Some(WatchOptions::new().with_watch_id(8))).await.expect("watch");
     let created = next(&mut stream).await;

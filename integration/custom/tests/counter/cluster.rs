@@ -46,16 +46,19 @@ struct Member {
 impl Member {
     fn start(site: &Site, all: &[Site]) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let (runtime, folder) = (runtime.expect("a runtime can be built"), site.folder.path());
+        let runtime = runtime.expect("a runtime can be built");
+        let folder = site.folder.path();
         let mut config = Config::new(all.iter().map(Site::peer).collect(), folder.join("spool"));
-        (config.trim.kept_entries_max, config.trim.step_entries) = (8, 8);
+        config.trim.kept_entries_max = 8;
+        config.trim.step_entries = 8;
 
         let sum = Arc::new(AtomicI64::new(0));
         std::fs::create_dir_all(folder.join("counter")).expect("there is room for a folder");
         let engine = JournalEngine::open(&folder.join("counter")).expect("the engine opens");
         let counter = Counter::open(Arc::new(engine), Arc::clone(&sum)).expect("no faults");
 
-        let (files, wal) = (Arc::new(OsFiles { syncs: FsyncMode::Real }), folder.join("wal"));
+        let files = Arc::new(OsFiles { syncs: FsyncMode::Real });
+        let wal = folder.join("wal");
         let log = if wal.exists() {
             Wal::open(files, &wal, SEGMENT_BYTES)
         } else {
@@ -122,7 +125,9 @@ fn three_counters_agree_after_a_lost_leader_a_snapshot_and_a_restart() {
         Site { id: NodeId(id), address: free_address(), folder }
     });
     let start_all = || sites.iter().map(|site| Member::start(site, &sites)).collect::<Vec<_>>();
-    let (mut members, mut sum, mut attempts) = (start_all(), 0, 0);
+    let mut members = start_all();
+    let mut sum = 0;
+    let mut attempts = 0;
 
     // Each member accepts commands, and all others can read the result immediately.
     for member in &members {

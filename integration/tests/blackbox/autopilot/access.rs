@@ -88,7 +88,8 @@ struct Caller {
 fn each_rpc_and_endpoint_serves_only_the_callers_in_the_table() {
     let mut a = Machine::new("a");
     a.init(&["--", "--client-cert-optional", "--bcrypt-cost=4"]);
-    let (callers, etcdctl) = (callers(&a), a.etcdctl());
+    let callers = callers(&a);
+    let etcdctl = a.etcdctl();
     let rows = Vec::from_iter(RPCS.trim().lines().map(|it| Vec::from_iter(it.split_whitespace())));
     let paths = Method::all().map(Method::path).chain(OwnMethod::all().map(OwnMethod::path));
     assert_eq!(

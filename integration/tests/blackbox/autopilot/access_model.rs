@@ -90,7 +90,8 @@ fn run(seed: u64) {
 
 impl World {
     fn start(seed: u64) -> Self {
-        let (dir, key) = (TempDir::new().expect("there is room"), BackupKey::generate());
+        let dir = TempDir::new().expect("there is room");
+        let key = BackupKey::generate();
         let scheduled = new_directory(dir.path());
         let target = format!("--backup-target={}", scheduled.display());
         let (machines, _) = three_machines(&[
@@ -115,8 +116,8 @@ impl World {
     fn compare_with_model(&self) -> Result<(), String> {
         for machine in self.machines.iter().filter(|it| it.process.is_some()) {
             for (number, (_, identity)) in self.certificates.iter().enumerate() {
-                let (found, expected) =
-                    (readable_prefixes(identity, machine), self.model.access(number));
+                let found = readable_prefixes(identity, machine);
+                let expected = self.model.access(number);
                 if found != expected {
                     let what = format!("certificate {number} at {}", machine.name);
                     return Err(format!("{what}: {found:?}, not {expected:?}; {:?}", self.model));
@@ -140,7 +141,8 @@ impl World {
     }
 
     fn issue(&mut self) {
-        let (user, directory) = (self.any_user(), new_directory(self.dir.path()));
+        let user = self.any_user();
+        let directory = new_directory(self.dir.path());
         let line =
             format!("cert issue {user} --prefix={} --dir={}", PREFIXES[0], directory.display());
         run_for_stderr(&self.etcdctl(), &line);
@@ -153,7 +155,8 @@ impl World {
         if self.model.phase != RotationPhase::Idle {
             return;
         }
-        let (user, directory) = (self.any_user(), new_directory(self.dir.path()));
+        let user = self.any_user();
+        let directory = new_directory(self.dir.path());
         let [ca, key] = ["ca.crt", "ca.key"].map(|name| self.machines[0].file(name));
         let file = make_certificate(directory.join("own.pem"), user, Some([&ca, &key]), &[]);
         self.certificates.push((directory, TlsClient::from_pem(Some(file))));
@@ -162,8 +165,8 @@ impl World {
 
     fn renew(&mut self) {
         let Some((number, user)) = self.any_certificate() else { return };
-        let ((old_dir, identity), copy) =
-            (&self.certificates[number], new_directory(self.dir.path()));
+        let (old_dir, identity) = &self.certificates[number];
+        let copy = new_directory(self.dir.path());
         if !old_dir.join("ca.crt").exists() {
             return;
         }
@@ -180,7 +183,8 @@ impl World {
     }
 
     fn edit_role(&mut self) {
-        let (user, etcdctl) = (self.any_user(), self.etcdctl());
+        let user = self.any_user();
+        let etcdctl = self.etcdctl();
         let Some(prefixes) = self.model.users.get_mut(user) else { return };
         let Some(role) =
             etcdctl.json(&["user", "get", user])["roles"][0].as_str().map(str::to_owned)
@@ -193,7 +197,8 @@ impl World {
 
     fn revoke_serial(&mut self) {
         let Some((number, _)) = self.any_certificate() else { return };
-        let (serial, etcdctl) = (self.certificates[number].1.serial(), self.etcdctl());
+        let serial = self.certificates[number].1.serial();
+        let etcdctl = self.etcdctl();
         let mistyped =
             format!("{}{}", if serial.starts_with('7') { '6' } else { '7' }, &serial[1..]);
         check_fails(&etcdctl, &format!("cert revoke {mistyped}"), "no known certificate");
@@ -205,7 +210,8 @@ impl World {
     }
 
     fn revoke_or_delete_user(&mut self) {
-        let (user, etcdctl) = (self.any_user(), self.etcdctl());
+        let user = self.any_user();
+        let etcdctl = self.etcdctl();
         if self.random.bool() && self.model.users.remove(user).is_some() {
             etcdctl.run(&["user", "delete", user]);
         } else if let Err(error) = etcdctl.try_run(&["cert", "revoke", user]) {
@@ -226,7 +232,8 @@ impl World {
     }
 
     fn steal_disk(&mut self) {
-        let (c, directory) = (&self.machines[2], new_directory(self.dir.path()));
+        let c = &self.machines[2];
+        let directory = new_directory(self.dir.path());
         if c.process.is_none() {
             return;
         }
@@ -245,7 +252,8 @@ impl World {
     }
 
     fn rotate(&mut self) {
-        let (etcdctl, should_abort) = (self.etcdctl(), self.random.u8(..5) == 0);
+        let etcdctl = self.etcdctl();
+        let should_abort = self.random.u8(..5) == 0;
         let step = match (self.model.phase, should_abort) {
             (RotationPhase::Idle, _) => return self.start_rotation(),
             (_, true) => "abort",
@@ -258,7 +266,8 @@ impl World {
     }
 
     fn start_rotation(&mut self) {
-        let (mut line, is_lost) = ("ca start".to_owned(), self.random.u8(..3) == 0);
+        let mut line = "ca start".to_owned();
+        let is_lost = self.random.u8(..3) == 0;
         if is_lost {
             self.machines[2].stop();
             line += " --lost-machine=c";
@@ -289,7 +298,8 @@ impl World {
     }
 
     fn save(&mut self) {
-        let (target, recipient) = (self.path("manual"), self.recipient());
+        let target = self.path("manual");
+        let recipient = self.recipient();
         let save = ["backup", "save", &target, "--new-cluster", "--encrypt-to", &recipient];
         let number = self.etcdctl().json(&save)["number"].as_u64().expect("a number");
         self.model.save(number);

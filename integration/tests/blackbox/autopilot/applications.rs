@@ -38,7 +38,8 @@ fn the_gateway_authenticates_by_certificate_and_rejects_other_origins() {
 #[test]
 fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
     let mut a = Machine::new("a");
-    let (dir, is_ca) = (a.dir.path().to_owned(), "basicConstraints=critical,CA:TRUE");
+    let dir = a.dir.path().to_owned();
+    let is_ca = "basicConstraints=critical,CA:TRUE";
     let root = make_certificate(dir.join("company"), "Root", None, &[is_ca]);
     let [first, second] = ["first", "second"].map(|name| {
         let limits = [is_ca, "nameConstraints=critical,permitted;DNS:corp.example"];
@@ -102,8 +103,8 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
 fn cert_issue_renews_in_place_until_the_user_is_deleted() {
     let mut a = Machine::new("a");
     a.init(&[]);
-    let (user, etcdctl) =
-        (TlsClient::issue(&a, "user", &["--prefix=app/", "--life=1s"]), a.etcdctl());
+    let user = TlsClient::issue(&a, "user", &["--prefix=app/", "--life=1s"]);
+    let etcdctl = a.etcdctl();
     let warns = || {
         String::from_utf8_lossy(&etcdctl.output(&["doctor"], "").stdout)
             .contains("user certificates are expiring")
@@ -171,12 +172,13 @@ fn members_with_a_root_password_file_never_serve_without_authentication() {
 
 #[test]
 fn revocations_apply_to_earlier_restore_points_and_to_certificates_from_a_drill() {
-    let ([mut a, mut drill], dirs) =
-        (["a", "drill"].map(Machine::new), [(); 2].map(|()| tempfile::tempdir().unwrap()));
-    let ([key, _], [target, own]) =
-        (identity_files(a.dir.path()), dirs.each_ref().map(|it| it.path().to_str().unwrap()));
+    let [mut a, mut drill] = ["a", "drill"].map(Machine::new);
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [key, _] = identity_files(a.dir.path());
+    let [target, own] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     a.init(&[]);
-    let (etcdctl, save) = (a.etcdctl(), ["backup", "save", target, "--encrypt-to", RECIPIENT]);
+    let etcdctl = a.etcdctl();
+    let save = ["backup", "save", target, "--encrypt-to", RECIPIENT];
     cert_issue(&a, "web.a", &["--prefix=app/"]);
     check_fails(
         &etcdctl,

@@ -40,7 +40,8 @@ fn startup_removes_only_the_temporary_files_of_a_backup_even_without_a_quorum() 
 
 #[test]
 fn an_encrypted_backup_spills_only_into_a_private_directory() {
-    let (disk, [spill, target]) = (Disk::new(), [(); 2].map(|()| TempDir::new().unwrap()));
+    let disk = Disk::new();
+    let [spill, target] = [(); 2].map(|()| TempDir::new().unwrap());
     let set_mode = |mode| fs::set_permissions(&spill, fs::Permissions::from_mode(mode)).unwrap();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     let wal_dir = format!("--wal-dir={}", cluster.path().join("wal").display());
@@ -130,7 +131,8 @@ fn an_unmounted_mount_point_is_not_mistaken_for_an_empty_target() {
         ["a disk", "away", "fstab"].map(|it| cluster.path().join(it).display().to_string());
     let row = format!("server:/backups\t{}/ nfs defaults 0 0\n", target.replace(' ', "\\040"));
     fs::create_dir(&target).and_then(|()| fs::write(&table, &row)).expect("it is writable");
-    let (etcdctl, member) = (cluster.own_etcdctl().with_long_timeout(), &mut cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let member = &mut cluster.members[0];
     member.add_flag(format!("--autopilot-founders={}", member.peer_url));
     member.add_flag(format!("--backup-target={target}"));
     member.set_launcher(&["env", &format!("LIBMOUNT_FSTAB={table}")]);
@@ -151,11 +153,13 @@ fn an_unmounted_mount_point_is_not_mistaken_for_an_empty_target() {
 fn a_full_or_hung_target_blocks_neither_clients_nor_shutdown() {
     harness::require_root();
     let disk = Disk::of_size("8m");
-    let (target, filler) = (&disk.path().display().to_string(), disk.path().join("filler"));
+    let target = &disk.path().display().to_string();
+    let filler = disk.path().join("filler");
     fs::write(&filler, vec![1; 9 << 20]).expect_err("the disk is smaller");
     chown(target, Some(379), None).expect("root can do that");
     let mut cluster = Cluster::start_with(1, &["--backup-target", target, "--backup-interval=1s"]);
-    let (etcdctl, member) = (cluster.own_etcdctl().with_long_timeout(), &mut cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let member = &mut cluster.members[0];
     member.wait_for_log(&["failed to save a backup", "space left"]);
     etcdctl.run(&["put", "full", "1"]);
     fs::remove_file(filler).expect("the file exists");
@@ -173,7 +177,8 @@ fn a_full_or_hung_target_blocks_neither_clients_nor_shutdown() {
 #[test]
 fn encrypted_backups_expire_across_compactions_without_the_private_key() {
     let mut cluster = Cluster::start(1);
-    let (etcdctl, dir) = (cluster.own_etcdctl().with_long_timeout(), cluster.path().to_owned());
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let dir = cluster.path().to_owned();
     let [target, file] = ["target", "file"].map(|it| dir.join(it).display().to_string());
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
@@ -194,7 +199,8 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
             && !contains_on_disk(target.as_ref(), "104,105,100")
     );
     etcdctl.wait_for_rejection(&save[..3], "has encrypted backups");
-    let ([right, wrong], restore) = (identity_files(&dir), ["backup", "restore", &target, &file]);
+    let [right, wrong] = identity_files(&dir);
+    let restore = ["backup", "restore", &target, &file];
     etcdctl.wait_for_rejection(&restore, "no identity file");
     etcdctl.wait_for_rejection(&[&restore[..], &["--identity-file", &wrong]].concat(), "wrong key");
     etcdctl.run(&[&restore[..], &["--identity-file", &right]].concat());

@@ -62,8 +62,8 @@ fn a_forced_cluster_starts_a_new_chain_and_a_wiped_cluster_is_rejected() {
     cluster.make_leader(0);
     let [first, last] = [0, 2]
         .map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).with_long_timeout());
-    let (target, [key, _]) =
-        (cluster.path().join("backups").display().to_string(), identity_files(cluster.path()));
+    let target = cluster.path().join("backups").display().to_string();
+    let [key, _] = identity_files(cluster.path());
     let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
     first.run(&save);
     last.run(&["put", "deleted", "precious"]);
@@ -95,10 +95,8 @@ fn a_forced_cluster_starts_a_new_chain_and_a_wiped_cluster_is_rejected() {
 fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
     let mut cluster = Cluster::start(1);
     wait_for_timeline(&mut cluster);
-    let (etcdctl, target) = (
-        cluster.own_etcdctl().with_long_timeout(),
-        cluster.path().join("backups").display().to_string(),
-    );
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let target = cluster.path().join("backups").display().to_string();
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     let output = etcdctl.run(&save);
@@ -135,7 +133,8 @@ fn a_time_before_a_forced_start_selects_backups_with_writes_that_the_survivor_lo
     let etcdctl = cluster.own_etcdctl().with_long_timeout();
     let [target, file] =
         ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
-    let (save, mut time) = (["backup", "save", &target], String::new());
+    let save = ["backup", "save", &target];
+    let mut time = String::new();
     recorded_time(&etcdctl);
     roll_back_disk(&mut cluster.members[0], &etcdctl, || {
         let saved = etcdctl.json(&save)["time"].as_str().unwrap().parse::<Timestamp>().unwrap();
@@ -162,7 +161,8 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
         let etcdctl = cluster.own_etcdctl().with_long_timeout();
         let [target, plan] =
             ["backups", "plan"].map(|it| cluster.path().join(it).display().to_string());
-        let (save, mut time) = (["backup", "save", &target], String::new());
+        let save = ["backup", "save", &target];
+        let mut time = String::new();
         recorded_time(&etcdctl);
         roll_back_disk(&mut cluster.members[0], &etcdctl, || {
             time = recorded_time(&etcdctl);
@@ -341,9 +341,10 @@ fn expired_chains_are_deleted_to_free_space_in_a_full_target() {
 #[test]
 fn etcdctl_prunes_a_full_target_so_that_its_next_save_succeeds() {
     harness::require_root();
-    let (disk, cluster) = (Disk::of_size("8m"), Cluster::start(1));
-    let (etcdctl, target) =
-        (cluster.own_etcdctl().with_long_timeout(), disk.path().display().to_string());
+    let disk = Disk::of_size("8m");
+    let cluster = Cluster::start(1);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let target = disk.path().display().to_string();
     let save = ["backup", "save", &target, "--full", "--keep-for=1ms"];
     (0..3).for_each(|_| drop(etcdctl.run(&save[..4])));
     fs::write(disk.path().join("filler"), vec![1; 9 << 20]).expect_err("the disk is smaller");

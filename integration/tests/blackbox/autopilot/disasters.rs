@@ -110,8 +110,8 @@ fn an_existing_cluster_without_data_restores_its_backup() {
 #[test]
 fn old_machines_stay_fenced_while_a_machine_restored_to_an_earlier_revision_is_down() {
     let backups = TempDir::new().unwrap();
-    let (target, [key, _]) =
-        (&backups.path().display().to_string(), identity_files(backups.path()));
+    let target = &backups.path().display().to_string();
+    let [key, _] = identity_files(backups.path());
     let [mut a, mut b, mut c] = three_machines(&[
         "--backup-target",
         target,
@@ -121,7 +121,9 @@ fn old_machines_stay_fenced_while_a_machine_restored_to_an_earlier_revision_is_d
     ]);
     let revision = put_and_wait_for_backup(&a.etcdctl(), "kept", target).to_string();
     put_and_wait_for_backup(&a.etcdctl(), "mistake", target);
-    (a.process, b.process, c.process) = (None, None, None);
+    a.process = None;
+    b.process = None;
+    c.process = None;
 
     let log = a.dir.path().join("log");
     copy(&a.file("data/member/wal"), &log);
@@ -168,10 +170,8 @@ fn a_drill_and_a_forced_clone_only_read_the_target() {
 #[test]
 fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
     let production = Cluster::start(1);
-    let (etcdctl, source) = (
-        production.own_etcdctl().with_long_timeout(),
-        production.path().join("backups").display().to_string(),
-    );
+    let etcdctl = production.own_etcdctl().with_long_timeout();
+    let source = production.path().join("backups").display().to_string();
     let saved = ["1", "2", "3", "4"].map(|value| {
         etcdctl.run(&["put", "key", value]);
         etcdctl.json(&["backup", "save", &source])
@@ -202,7 +202,8 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     let mut cluster =
         prepare_restoring_member(&["--backup-target", target, "--backup-interval=1s"]);
     cluster.start_all();
-    let (etcdctl, member) = (cluster.own_etcdctl().with_long_timeout(), &mut cluster.members[0]);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let member = &mut cluster.members[0];
     let revision = put_and_wait_for_backup(&etcdctl, "first", target);
     let number = etcdctl.run(&["backup", "list", target]).lines().count();
     member.add_flag(format!("--autopilot-restore-number={number}"));
@@ -220,7 +221,8 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
 
 #[test]
 fn a_leftover_source_does_not_replace_the_clusters_own_backups() {
-    let (origin, backups) = (Cluster::start(1), TempDir::new().unwrap());
+    let origin = Cluster::start(1);
+    let backups = TempDir::new().unwrap();
     let [source, target] =
         [&origin.path().join("backups"), backups.path()].map(|it| it.display().to_string());
     origin.own_etcdctl().run(&["backup", "save", &source]);
@@ -242,13 +244,15 @@ fn a_leftover_source_does_not_replace_the_clusters_own_backups() {
 
 #[test]
 fn a_failed_restore_is_not_resumed_on_the_old_data() {
-    let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
     machine.init(&[]);
     let saved = machine.etcdctl().json(&["backup", "save", target]);
     until("the lineage", || machine.file("data/member/lineage.json").exists());
     machine.process = None;
-    let (data, away) = (machine.file("data"), machine.dir.path().join("away"));
+    let data = machine.file("data");
+    let away = machine.dir.path().join("away");
     fs::rename(&data, &away).unwrap();
     let name = saved["file"].as_str().unwrap();
     fs::write(backups.path().join(name), "").unwrap();
@@ -260,16 +264,18 @@ fn a_failed_restore_is_not_resumed_on_the_old_data() {
 
 #[test]
 fn a_restore_on_a_replica_fences_the_voter_until_it_is_unfenced() {
-    let ([mut a, mut b], backups) = (["a", "b"].map(Machine::new), TempDir::new().unwrap());
-    let (target, [key, _]) =
-        (&backups.path().display().to_string(), identity_files(backups.path()));
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [key, _] = identity_files(backups.path());
     let token = a.init(&["--voters=1"]);
     b.spawn(&["join", &token]);
     wait_for_roles(&a.etcdctl(), "a", "b");
     a.etcdctl().run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
     let record = a.file("data/member/timeline.json");
     until("the replica's URL", || fs::read_to_string(&record).is_ok_and(|it| it.contains("https")));
-    (a.process, b.process) = (None, None);
+    a.process = None;
+    b.process = None;
     for _ in ["a child", "a grandchild"] {
         b.process = None;
         fs::remove_dir_all(b.file("data")).unwrap();
@@ -305,8 +311,8 @@ fn a_leftover_force_flag_in_a_join_command_takes_effect_only_once() {
 #[test]
 fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exists() {
     let backups = TempDir::new().unwrap();
-    let (target, [key, _]) =
-        (&backups.path().display().to_string(), identity_files(backups.path()));
+    let target = &backups.path().display().to_string();
+    let [key, _] = identity_files(backups.path());
     let flags =
         ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
     let [mut a, mut b, mut c] = three_machines(&flags);
@@ -316,7 +322,8 @@ fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exis
     let restore = ["init", "--restore", target, "--identity-file", &key, "--number=1"];
     Machine::new("d").check_rejected(&restore, "the cluster still works");
 
-    (b.process, c.process) = (None, None);
+    b.process = None;
+    c.process = None;
     fs::remove_dir_all(a.file("data")).unwrap();
     a.init(&restore[1..]);
     a.wait_for("saved a backup");
@@ -332,8 +339,10 @@ fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exis
 
 #[test]
 fn init_warns_if_it_restores_the_backup_of_a_rolled_back_disk() {
-    let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
-    let (target, old) = (&backups.path().display().to_string(), machine.dir.path().join("old"));
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let old = machine.dir.path().join("old");
     machine.init(&["--", "--backup-target", target, "--backup-interval=1s"]);
     put_and_wait_for_backup(&machine.etcdctl(), "first", target);
     machine.stop();
@@ -351,7 +360,8 @@ fn init_warns_if_it_restores_the_backup_of_a_rolled_back_disk() {
 
 #[test]
 fn a_salvaged_snapshot_is_restored_and_its_backups_continue() {
-    let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
     machine.init(&["--", "--backup-target", target, "--backup-interval=1s"]);
     let revision = put_and_wait_for_backup(&machine.etcdctl(), "kept", target);

@@ -112,7 +112,8 @@ fn a_line_that_the_member_would_not_get_stops_the_commands_and_the_member() {
 
 #[test]
 fn init_fails_rather_than_ignore_a_flag() {
-    let (a, other) = (Machine::new("a"), BackupKey::generate().recipient());
+    let a = Machine::new("a");
+    let other = BackupKey::generate().recipient();
     let target = format!("--backup-target={}", a.dir.path().display());
     a.check_rejected(&["init", "--", &target, "--backup-encrypt-to="], "encrypt-to is empty");
     a.check_rejected(&["init", "--", "--backup-target", ""], "--backup-target is empty");
@@ -151,7 +152,8 @@ fn each_command_reads_the_system_wide_config_file() {
         "$0" move --port 3379 --start=false
         exec "$0" join
     "#;
-    let (dir, mut shell) = (tempfile::tempdir().unwrap(), Command::new("unshare"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut shell = Command::new("unshare");
     shell.args(["--net", "--mount", "sh", "-ec", script]).arg(&Server::under_test().path);
     shell
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/etcdd.conf"))

@@ -100,8 +100,8 @@ pub(crate) fn http_exchange(
     head: &str,
     body: &str,
 ) -> Result<String, String> {
-    let (mut lines, mut response) =
-        (Vec::from_iter(head.lines().map(str::to_owned)), String::new());
+    let mut lines = Vec::from_iter(head.lines().map(str::to_owned));
+    let mut response = String::new();
     lines[0] += &format!(" HTTP/1.1\r\nHost: own\r\nContent-Length: {}", body.len());
     let request = format!("{}\r\nConnection: close\r\n\r\n{body}", lines.join("\r\n"));
     let outcome =

@@ -31,7 +31,8 @@ impl StolenDisk {
     pub(super) fn copy_from(machine: &Machine) -> Self {
         let read = |name| fs::read_to_string(machine.file(name)).expect("the machine is set up");
         let credential: Value = serde_json::from_str(&read("credential.json")).expect("it is JSON");
-        let (copy, peer) = (machine.dir.path().join("stolen.pem"), read("peer.pem"));
+        let copy = machine.dir.path().join("stolen.pem");
+        let peer = read("peer.pem");
         fs::write(&copy, &peer).expect("it is writable");
         let mut openssl = Command::new(harness::installed("bin/openssl"));
         let statement = format!("etcdd machine {}", credential["secret"].as_str().expect("a text"));
@@ -93,7 +94,8 @@ impl BackupKey {
 #[test]
 fn the_new_ca_certificate_does_not_readmit_a_machine_that_missed_a_rotation() {
     let ([a, b, mut c], _) = three_machines(&[]);
-    let (etcdctl, running_disk) = (a.etcdctl(), StolenDisk::copy_from(&b));
+    let etcdctl = a.etcdctl();
+    let running_disk = StolenDisk::copy_from(&b);
     assert!(running_disk.can_get_certificates(&a));
     c.stop();
     rotate(&etcdctl, &["start", "reissue", "finish"], &["--force"]);
@@ -135,12 +137,15 @@ fn a_join_token_readmits_a_running_or_moved_member_that_missed_a_rotation_step()
 
 #[test]
 fn ca_start_prompts_for_leaked_credentials_and_revokes_them_first() {
-    let ([old, new], dir) = ([(); 2].map(|()| BackupKey::generate()), TempDir::new().unwrap());
-    let (target, leaked) = (dir.path().to_str().unwrap(), old.recipient());
+    let [old, new] = [(); 2].map(|()| BackupKey::generate());
+    let dir = TempDir::new().unwrap();
+    let target = dir.path().to_str().unwrap();
+    let leaked = old.recipient();
     let flags =
         ["--", "--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", &leaked];
     let ([a, _b, mut c], _) = three_machines(&flags);
-    let (etcdctl, disk) = (a.etcdctl(), StolenDisk::copy_from(c.stop()));
+    let etcdctl = a.etcdctl();
+    let disk = StolenDisk::copy_from(c.stop());
     put_and_wait_for_backup(&etcdctl, "before", target);
     assert!(old.reveals_ca_key_of(&a, dir.path()));
     for (flags, why) in [
@@ -176,8 +181,10 @@ fn ca_start_prompts_for_leaked_credentials_and_revokes_them_first() {
 
 #[test]
 fn a_read_replica_finds_a_voter_for_an_encrypted_backup() {
-    let ([mut a, mut b], key) = (["a", "b"].map(Machine::new), BackupKey::generate());
-    let (token, target) = (a.init(&["--voters=1"]), b.dir.path().join("backups"));
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let key = BackupKey::generate();
+    let token = a.init(&["--voters=1"]);
+    let target = b.dir.path().join("backups");
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     b.etcdctl().run(&[
         "backup",
@@ -229,14 +236,16 @@ fn a_running_member_left_behind_by_a_forced_rotation_is_reported_as_unhealthy() 
 #[test]
 fn a_member_that_a_rotation_has_locked_out_serves_nobody_until_it_joins_again() {
     let ([mut a, mut b, c], _) = three_machines(&[]);
-    let (etcdctl, old) = (a.etcdctl(), TlsClient::issue(&a, "old", &["--role=root"]));
+    let etcdctl = a.etcdctl();
+    let old = TlsClient::issue(&a, "old", &["--role=root"]);
     let can_read = || {
         let range = r#"{"key":"eA==","serializable":true}"#;
         old.request(&c, "POST /v3/kv/range", range).is_ok_and(|it| it.starts_with("200"))
     };
     until("the user", can_read);
     // A member that has merely lost its quorum keeps serving.
-    (a.process, b.process) = (None, None);
+    a.process = None;
+    b.process = None;
     c.wait_for("failed to refresh this machine's certificates");
     assert!(can_read());
 
@@ -261,11 +270,13 @@ fn a_member_that_a_rotation_has_locked_out_serves_nobody_until_it_joins_again() 
 
 #[test]
 fn a_restore_does_not_reuse_a_leaked_backup_key() {
-    let ([old, new], mut a) = ([(); 2].map(|()| BackupKey::generate()), Machine::new("a"));
+    let [old, new] = [(); 2].map(|()| BackupKey::generate());
+    let mut a = Machine::new("a");
     let dirs = [(); 2].map(|()| TempDir::new().unwrap());
     let [target, other] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     a.init(&["--", "--backup-target", target, "--backup-encrypt-to", &old.recipient()]);
-    let (etcdctl, identity) = (a.etcdctl(), a.dir.path().join("identity"));
+    let etcdctl = a.etcdctl();
+    let identity = a.dir.path().join("identity");
     wait_for_line(&etcdctl, &["backup", "list", target], &["encrypted"]);
     etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
     until("the setting", || contains_on_disk(&a.file("cluster.json"), &new.recipient()));
@@ -285,16 +296,19 @@ fn a_restore_does_not_reuse_a_leaked_backup_key() {
 
 #[test]
 fn a_restore_on_a_new_machine_detects_a_leaked_key_from_the_backup() {
-    let ([old, new], mut a) = ([(); 2].map(|()| BackupKey::generate()), Machine::new("a"));
+    let [old, new] = [(); 2].map(|()| BackupKey::generate());
+    let mut a = Machine::new("a");
     let dirs = [(); 2].map(|()| TempDir::new().unwrap());
     let [target, other] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     a.init(&[]);
-    let (etcdctl, identity) = (a.etcdctl(), a.dir.path().join("identity"));
+    let etcdctl = a.etcdctl();
+    let identity = a.dir.path().join("identity");
     etcdctl.run(&["ca", "start", "--leaked-backup-key", &old.recipient()]);
     run_for_stderr(&etcdctl, &format!("backup save {target} --encrypt-to={}", old.recipient()));
     a.stop();
     fs::write(&identity, old.private()).unwrap();
-    let (identity, mut fresh) = (identity.to_str().unwrap(), Machine::new("fresh"));
+    let identity = identity.to_str().unwrap();
+    let mut fresh = Machine::new("fresh");
     let restore =
         ["--restore", target, "--identity-file", identity, "--", "--backup-target", other];
     check_leaked_key_is_rejected(&fresh, &restore);
@@ -312,12 +326,14 @@ fn check_leaked_key_is_rejected(machine: &Machine, flags: &[&str]) {
 
 #[test]
 fn a_restore_of_an_earlier_point_needs_the_newest_key() {
-    let ([old, new], mut a) = ([(); 2].map(|()| BackupKey::generate()), Machine::new("a"));
+    let [old, new] = [(); 2].map(|()| BackupKey::generate());
+    let mut a = Machine::new("a");
     let dirs = [(); 3].map(|()| TempDir::new().unwrap());
     let [target, second, third] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     let leaked = format!("--backup-encrypt-to={}", old.recipient());
     a.init(&["--", "--backup-target", target, "--backup-interval=1s", &leaked]);
-    let (etcdctl, identity) = (a.etcdctl(), a.dir.path().join("identity"));
+    let etcdctl = a.etcdctl();
+    let identity = a.dir.path().join("identity");
     put_and_wait_for_backup(&etcdctl, "before", target);
     etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
     ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step]));

@@ -40,8 +40,8 @@ fn peer_http_status(
 
 #[test]
 fn a_cluster_from_init_and_join_survives_losing_its_first_machine_and_all_disks() {
-    let ([mut a, mut b, mut c], backups) =
-        (["a", "b", "c"].map(Machine::new), TempDir::new().unwrap());
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(Machine::new);
+    let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
     let flags =
         ["--", "--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
@@ -65,7 +65,8 @@ fn a_cluster_from_init_and_join_survives_losing_its_first_machine_and_all_disks(
     a.process = None;
     fs::remove_dir_all(a.file("")).unwrap();
     put_and_wait_for_backup(&b.etcdctl(), "app/first", target);
-    let (kept, revoked) = (issue(&b, "kept", &c).with_long_timeout(), issue(&b, "revoked", &c));
+    let kept = issue(&b, "kept", &c).with_long_timeout();
+    let revoked = issue(&b, "revoked", &c);
     kept.wait_for_rejection(&["put", "other", "1"], "permission denied");
     let watcher = revoked.spawn(&["watch", "--prefix", "app/", "--rev=1"]);
     watcher.wait_for_line("app/first", WAIT_MAX).unwrap();
@@ -78,7 +79,8 @@ fn a_cluster_from_init_and_join_survives_losing_its_first_machine_and_all_disks(
 
     let [right, wrong] = identity_files(a.dir.path());
     a.check_rejected(&["init", "--restore", target, "--identity-file", &right], "still works");
-    (b.process, c.process) = (None, None);
+    b.process = None;
+    c.process = None;
     for machine in [&mut b, &mut c] {
         fs::remove_dir_all(machine.file("data")).unwrap();
         machine.spawn(&["join"]);
@@ -97,9 +99,12 @@ fn a_cluster_from_init_and_join_survives_losing_its_first_machine_and_all_disks(
 #[test]
 fn bad_tokens_servers_and_certificates_are_refused() {
     let [mut a, mut other, mut b] = ["a", "other", "b"].map(Machine::new);
-    let (token, foreign, etcdctl) = (a.init(&[]), other.init(&[]), a.etcdctl());
+    let token = a.init(&[]);
+    let foreign = other.init(&[]);
+    let etcdctl = a.etcdctl();
     let create = |life| etcdctl.run(&["token", "create", "--life", life]).trim().to_owned();
-    let (expired, revoked) = (create("1s"), create("1h"));
+    let expired = create("1s");
+    let revoked = create("1h");
     etcdctl.run(&["token", "revoke", &revoked]);
     until("the expiry", || etcdctl.json(&["token", "list"])[1].is_null());
     let at = token.find('@').unwrap();
@@ -140,7 +145,8 @@ fn machines_with_expired_certificates_can_rejoin_unless_they_were_removed() {
     let token = a.init(&["--voters=1", "--", "--certificate-life=15s"]);
     b.spawn(&["join", &token]).wait_for("renewed this machine's certificates");
     assert!(!b.file("ca.key").exists());
-    (a.process, b.process) = (None, None);
+    a.process = None;
+    b.process = None;
     let expiry = |it: &Machine| tls::Expiry::of_file(&it.file("peer.pem")).unwrap()[0].not_after;
     until("the expiry", || expiry(&a).max(expiry(&b)) < SystemTime::now());
     fs::remove_dir_all(b.file("data")).unwrap();
@@ -221,8 +227,10 @@ fn only_voters_keep_the_ca_keys() {
 
 #[test]
 fn only_one_machine_restores_and_the_old_cluster_is_fenced() {
-    let ([mut a, mut b], backups) = (["a", "b"].map(Machine::new), TempDir::new().unwrap());
-    let (target, [key, _]) = (&backups.path().display().to_string(), identity_files(a.dir.path()));
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [key, _] = identity_files(a.dir.path());
     let flags =
         ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
     let token =
@@ -263,8 +271,8 @@ fn only_one_machine_restores_and_the_old_cluster_is_fenced() {
 
 #[test]
 fn a_survivor_is_forced_with_one_command_and_wiped_machines_rejoin() {
-    let ([mut a, mut b], force) =
-        (["a", "b"].map(Machine::new), ["join", "--", "--force-new-cluster"]);
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let force = ["join", "--", "--force-new-cluster"];
     let token = a.init(&["--voters=2", "--", "--strict-reconfig-check=false"]);
     b.spawn(&["join", &token]);
     until("the keys", || b.file("peer-ca.key").exists());
@@ -288,7 +296,8 @@ fn a_machine_adopts_a_shorter_certificate_lifetime_and_rejects_an_etcd_data_dir(
     a.process =
         Some(Process::spawn(a.command(&["init"]).env("ETCD_CERTIFICATE_LIFE", "15s"), None));
     a.wait_for("renewed this machine's certificates");
-    let (file, url) = (a.file("snapshot"), format!("https://{}:{}", loopback_ip(), a.port + 1));
+    let file = a.file("snapshot");
+    let url = format!("https://{}:{}", loopback_ip(), a.port + 1);
     a.etcdctl().run(&["snapshot", "save", file.to_str().unwrap()]);
     a.process = None;
     fs::remove_dir_all(a.file("data")).unwrap();

@@ -16,7 +16,8 @@ const EVENTS: [&str; 2] = ["autopilot", "events"];
 fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
     let mut cluster = prepare_with_autopilot(4, &["--autopilot-replace-after=15s"]);
     cluster.start_members(&[2, 1, 0]);
-    let (etcdctl, load) = (cluster.own_etcdctl(), Load::start("k", cluster.endpoints(), 1));
+    let etcdctl = cluster.own_etcdctl();
+    let load = Load::start("k", cluster.endpoints(), 1);
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
     cluster.make_leader(1);
     cluster.members[0].kill();
@@ -67,7 +68,8 @@ fn autopilot_set_changes_the_number_of_voters() {
 #[test]
 fn a_partitioned_member_rejoins_after_all_its_peers_were_replaced() {
     let mut cluster = prepare_with_autopilot(4, &["--strict-reconfig-check=false"]);
-    let (partition_file, spare) = (cluster.path().join("cut"), cluster.members[3].peer_url.clone());
+    let partition_file = cluster.path().join("cut");
+    let spare = cluster.members[3].peer_url.clone();
     set_faults(&mut cluster, 2, &[&format!("FAULT_CUT_BY={}", partition_file.display())]);
     cluster.members[2].add_flag(format!("--autopilot-peers={spare}"));
     cluster.start_members(&[0, 1, 2]);
@@ -103,7 +105,8 @@ fn wiped_members_do_not_bootstrap_while_a_bootstrap_member_is_down_or_has_data()
 #[test]
 fn a_cluster_from_etcd_adopts_the_autopilot_and_backups_member_by_member() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
-    let (load, target) = (Load::start("k", cluster.endpoints(), 1), cluster.path().join("backups"));
+    let load = Load::start("k", cluster.endpoints(), 1);
+    let target = cluster.path().join("backups");
     fs::create_dir(&target).expect("the folder is writable");
     for member in &mut cluster.members {
         member.add_flag("--autopilot".into());

@@ -101,7 +101,8 @@ fn upgrade(root: &Path, backups: &str) {
 }
 
 fn restore(root: &Path, backups: &str) {
-    let ([identity, _], mut machine) = (identity_files(root), Machine::new("restored"));
+    let [identity, _] = identity_files(root);
+    let mut machine = Machine::new("restored");
     let target = format!("--backup-target={backups}");
     machine.init(&["--restore", backups, "--identity-file", &identity, "--", &target]);
     check_users(root, &machine.etcdctl().endpoints[0]);

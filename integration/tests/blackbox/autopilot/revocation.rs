@@ -13,7 +13,8 @@ use super::{check_fails, new_token, run_for_stderr, three_machines, wait_for_rol
 #[test]
 fn each_command_lists_the_certificates_that_it_has_revoked() {
     let ([a, b, mut c], _) = three_machines(&[]);
-    let (etcdctl, first) = (a.etcdctl(), TlsClient::issue(&a, "al", &["--prefix=app/"]).serial());
+    let etcdctl = a.etcdctl();
+    let first = TlsClient::issue(&a, "al", &["--prefix=app/"]).serial();
     let second = TlsClient::issue(&a, "al", &[]);
     etcdctl.run(&["user", "add", "bo:secret"]);
     check_fails(&etcdctl, "cert revoke bo", "password still works");
@@ -51,8 +52,8 @@ fn a_machine_replaces_its_own_revoked_certificates() {
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     for (owner, other) in [(&a, &b), (&b, &a)] {
         for name in ["root.pem", "peer.pem", "server.pem"] {
-            let (own, copy) =
-                (TlsClient::from_pem(Some(owner.file(name))), owner.dir.path().join(name));
+            let own = TlsClient::from_pem(Some(owner.file(name)));
+            let copy = owner.dir.path().join(name);
             fs::copy(owner.file(name), &copy).unwrap();
             let leaked = TlsClient::from_pem(Some(copy));
             let report = other.etcdctl().json(&["cert", "revoke", &leaked.serial()]);
@@ -75,7 +76,8 @@ fn a_machine_replaces_its_own_revoked_certificates() {
 fn a_reinstalled_machine_cannot_rejoin_with_its_old_files() {
     let ([mut a, b, mut c], _) = three_machines(&[]);
     let token = new_token(&a.etcdctl());
-    let (etcdctl, first) = (b.etcdctl(), a.dir.path().join("first"));
+    let etcdctl = b.etcdctl();
+    let first = a.dir.path().join("first");
     fs::rename(c.stop().file(""), &first).unwrap();
     until("the new installation", || {
         c.command(&["join", &token, "--start=false"]).output().unwrap().status.success()
@@ -110,7 +112,8 @@ fn a_voter_whose_certificate_was_revoked_in_its_absence_restores_the_quorum() {
 fn the_501st_revoked_name_fails_and_revives_no_certificate() {
     let mut a = Machine::new("a");
     a.init(&["--", "--unsafe-no-fsync"]);
-    let (etcdctl, ca) = (a.etcdctl(), [a.file("ca.crt"), a.file("ca.key")]);
+    let etcdctl = a.etcdctl();
+    let ca = [a.file("ca.crt"), a.file("ca.key")];
     let file = make_certificate(a.dir.path().join("first"), "first", Some([&ca[0], &ca[1]]), &[]);
     let [first, root] = [file, a.file("root.pem")].map(|it| TlsClient::from_pem(Some(it)));
     let connects = |client: &TlsClient| client.request(&a, "GET /version", "").is_ok();
@@ -136,7 +139,8 @@ fn the_501st_revoked_name_fails_and_revives_no_certificate() {
 fn cert_issue_fails_rather_than_ignore_a_flag() {
     let mut a = Machine::new("a");
     a.init(&[]);
-    let (etcdctl, dir) = (a.etcdctl(), a.dir.path().display());
+    let etcdctl = a.etcdctl();
+    let dir = a.dir.path().display();
     let check =
         |line: &str, why| check_fails(&etcdctl, &format!("cert issue --dir={dir} {line}"), why);
     etcdctl.run(&["role", "add", "reader"]);

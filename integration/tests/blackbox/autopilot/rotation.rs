@@ -30,12 +30,15 @@ fn forge_root_certificate(machine: &Machine, ca: &str) -> TlsClient {
 /// Writes through each member while `steps` runs, on both a persistent connection and new ones.
 /// Panics if a write fails.
 fn check_writes_succeed_during(machines: &[&Machine], user: &TlsClient, steps: impl FnOnce()) {
-    let (runtime, (stop, stopped)) =
-        (Runtime::new().expect("threads start"), watch::channel(false));
+    let runtime = Runtime::new().expect("threads start");
+    let (stop, stopped) = watch::channel(false);
     let write = |machine: &&Machine| {
-        let (user, url, stopped) = (user.clone(), machine.url(), stopped.clone());
+        let user = user.clone();
+        let url = machine.url();
+        let stopped = stopped.clone();
         runtime.spawn(async move {
-            let (persistent, mut is_last) = (user.channel(&url), false);
+            let persistent = user.channel(&url);
+            let mut is_last = false;
             while !is_last {
                 is_last = *stopped.borrow();
                 for channel in [persistent.clone(), user.channel(&url)] {
@@ -55,11 +58,13 @@ fn check_writes_succeed_during(machines: &[&Machine], user: &TlsClient, steps: i
 
 #[test]
 fn a_rotation_fails_no_request_and_invalidates_the_old_keys_and_tokens() {
-    let (([a, mut b, c], _), mut d) = (three_machines(&[]), Machine::new("d"));
+    let ([a, mut b, c], _) = three_machines(&[]);
+    let mut d = Machine::new("d");
     let token = new_token(&a.etcdctl());
-    let (user, etcdctl) = (TlsClient::issue(&a, "user", &["--prefix=app/"]), a.etcdctl());
-    let (as_root, as_peer) =
-        (forge_root_certificate(&c, "ca"), forge_root_certificate(&c, "peer-ca"));
+    let user = TlsClient::issue(&a, "user", &["--prefix=app/"]);
+    let etcdctl = a.etcdctl();
+    let as_root = forge_root_certificate(&c, "ca");
+    let as_peer = forge_root_certificate(&c, "peer-ca");
     let connect_peer = || as_peer.connect(&a.host, a.port + 1, "http/1.1").unwrap();
     assert!(as_root.can_put(&a) && http_exchange(connect_peer(), "GET /members", "").is_ok());
     check_fails(&etcdctl, "ca finish", "no rotation");
@@ -99,7 +104,8 @@ fn a_rotation_fails_no_request_and_invalidates_the_old_keys_and_tokens() {
 #[test]
 fn a_member_that_was_down_for_a_whole_rotation_rejoins_with_a_new_token() {
     let ([a, _b, mut c], _) = three_machines(&[]);
-    let (etcdctl, members) = (a.etcdctl(), a.etcdctl().run(&["member", "list"]));
+    let etcdctl = a.etcdctl();
+    let members = a.etcdctl().run(&["member", "list"]);
     c.stop();
     rotate(&etcdctl, &["start", "abort", "start"], &[]);
     for step in ["reissue", "finish"] {
@@ -114,8 +120,10 @@ fn a_member_that_was_down_for_a_whole_rotation_rejoins_with_a_new_token() {
 
 #[test]
 fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
-    let (mut a, backups) = (Machine::new("a"), TempDir::new().unwrap());
-    let ([key, _], target) = (identity_files(a.dir.path()), backups.path().to_str().unwrap());
+    let mut a = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let [key, _] = identity_files(a.dir.path());
+    let target = backups.path().to_str().unwrap();
     a.init(&[
         "--",
         "--backup-target",
@@ -124,8 +132,9 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
         "--backup-encrypt-to",
         RECIPIENT,
     ]);
-    let (etcdctl, old, older) =
-        (a.etcdctl(), forge_root_certificate(&a, "ca"), a.dir.path().join("older"));
+    let etcdctl = a.etcdctl();
+    let old = forge_root_certificate(&a, "ca");
+    let older = a.dir.path().join("older");
     put_and_wait_for_backup(&etcdctl, "before", target);
     etcdctl.run(&["backup", "save", older.to_str().unwrap(), "--encrypt-to", RECIPIENT]);
     rotate(&etcdctl, &["start", "reissue", "finish"], &[]);
@@ -151,9 +160,12 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
 
 #[test]
 fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
-    let ([mut a, mut b], backups) = (["a", "b"].map(Machine::new), TempDir::new().unwrap());
-    let ([key, _], target) = (identity_files(a.dir.path()), backups.path().to_str().unwrap());
-    let (token, etcdctl) = (a.init(&["--voters=1"]), a.etcdctl());
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let backups = TempDir::new().unwrap();
+    let [key, _] = identity_files(a.dir.path());
+    let target = backups.path().to_str().unwrap();
+    let token = a.init(&["--voters=1"]);
+    let etcdctl = a.etcdctl();
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     let names = ["kept", "named", "numbered", "deleted", "stale"];
     let [kept, named, numbered, deleted, stale] =
@@ -214,8 +226,8 @@ fn a_voter_that_missed_a_rotation_completes_the_quorum_with_copied_keys() {
 #[test]
 fn an_expired_ca_is_replaced_on_one_voter() {
     let ([a, b, c], _) = three_machines(&[]);
-    let (user, expired) =
-        (TlsClient::issue(&a, "user", &["--prefix=app/"]), a.dir.path().join("expired"));
+    let user = TlsClient::issue(&a, "user", &["--prefix=app/"]);
+    let expired = a.dir.path().join("expired");
     let mut openssl = Command::new(harness::installed("bin/openssl"));
     openssl
         .args(["x509", "-days", "0", "-in"])
@@ -244,7 +256,8 @@ fn an_expired_ca_is_replaced_on_one_voter() {
 #[test]
 fn a_reissue_is_undone_without_a_failed_request() {
     let ([a, b, mut c], _) = three_machines(&[]);
-    let (etcdctl, old_ca) = (a.etcdctl(), fs::read_to_string(a.file("ca.crt")).unwrap());
+    let etcdctl = a.etcdctl();
+    let old_ca = fs::read_to_string(a.file("ca.crt")).unwrap();
     cert_issue(&a, "user", &["--prefix=app/"]);
     etcdctl.run(&["ca", "start", "--nothing-leaked"]);
     let user = TlsClient::issue(&a, "user", &["--renew"]);

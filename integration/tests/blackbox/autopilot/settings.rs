@@ -28,7 +28,8 @@ fn the_quota_compaction_and_sans_change_without_a_restart() {
     let [mut a, mut b] = ["a", "b"].map(Machine::new);
     let token = a.init(&["--voters=1", "--", "--quota-backend-bytes=500000"]);
     b.spawn(&["join", &token, "--tls-san=b.example"]).wait_for(READY_LINE);
-    let (etcdctl, large) = (b.etcdctl(), "x".repeat(600_000));
+    let etcdctl = b.etcdctl();
+    let large = "x".repeat(600_000);
     assert!(etcdctl.try_run_with_input(&["put", "key"], &large).unwrap_err().contains("space"));
     let report = String::from_utf8(etcdctl.output(&["doctor"], "").stdout).unwrap();
     for text in ["--tls-san differs", "config set quota-backend-bytes=1000000"] {
@@ -76,8 +77,8 @@ fn the_quota_compaction_and_sans_change_without_a_restart() {
 
 #[test]
 fn joins_and_restores_use_the_current_values_but_a_drill_has_its_own_target() {
-    let ([mut a, mut b, mut drill], dirs) =
-        (["a", "b", "c"].map(Machine::new), [(); 3].map(|()| TempDir::new().unwrap()));
+    let [mut a, mut b, mut drill] = ["a", "b", "c"].map(Machine::new);
+    let dirs = [(); 3].map(|()| TempDir::new().unwrap());
     let [first, second, own] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     let metrics = format!("--listen-metrics-urls=http://{}", free_address());
     let token = a.init(&["--voters=1", "--", "--quota-backend-bytes=500000", &metrics]);
@@ -106,9 +107,10 @@ fn joins_and_restores_use_the_current_values_but_a_drill_has_its_own_target() {
     let mut user = TlsClient::issue(&a, "root", &[]);
     assert!(!user.request(&a, "GET /metrics", "").unwrap().contains(second));
 
-    (a.process, b.process) = (None, None);
-    let ([key, _], before) =
-        (identity_files(a.dir.path()), etcdctl.run(&["backup", "list", second]));
+    a.process = None;
+    b.process = None;
+    let [key, _] = identity_files(a.dir.path());
+    let before = etcdctl.run(&["backup", "list", second]);
     drill.init(&["--restore", second, "--identity-file", &key, "--", "--backup-target", own]);
     user.0.server_name = Some("lb.example".into());
     assert!(user.can_put(&drill));
@@ -143,8 +145,10 @@ fn flags_merge_with_the_defaults_and_a_damaged_configuration_is_reported() {
 
 #[test]
 fn a_backup_that_does_not_fit_on_the_data_disk_uses_the_spill_directory() {
-    let (disk, target) = (Disk::of_size("96m"), TempDir::new().unwrap());
-    let (mut a, target) = (Machine::new("a"), target.path().to_str().unwrap());
+    let disk = Disk::of_size("96m");
+    let target = TempDir::new().unwrap();
+    let mut a = Machine::new("a");
+    let target = target.path().to_str().unwrap();
     let wal_dir = format!("--wal-dir={}", a.dir.path().join("wal").display());
     a.init(&[&format!("--data-dir={}", disk.path().display()), "--", &wal_dir]);
     let etcdctl = a.etcdctl();
@@ -160,8 +164,8 @@ fn a_backup_that_does_not_fit_on_the_data_disk_uses_the_spill_directory() {
 
 #[test]
 fn a_destructive_or_insecure_setting_warns_before_it_is_applied() {
-    let ([mut a, mut b], dirs) =
-        (["a", "b"].map(Machine::new), [(); 2].map(|()| TempDir::new().unwrap()));
+    let [mut a, mut b] = ["a", "b"].map(Machine::new);
+    let dirs = [(); 2].map(|()| TempDir::new().unwrap());
     let [target, other] = dirs.each_ref().map(|it| it.path().to_str().unwrap());
     let token =
         a.init(&["--voters=1", "--", "--backup-target", target, "--backup-encrypt-to", RECIPIENT]);

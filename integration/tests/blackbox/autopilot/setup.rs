@@ -12,7 +12,8 @@ use super::{check_fails, new_token, spawn_in_terminal, three_machines, wait_for_
 #[test]
 fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
     let ([a, mut b, mut c], _) = three_machines(&[]);
-    let (etcdctl, mut same_name) = (a.etcdctl(), Machine::new("c"));
+    let etcdctl = a.etcdctl();
+    let mut same_name = Machine::new("c");
     let id = || etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
     let old_id = id();
     c.change_address();

@@ -11,7 +11,8 @@ use super::{RECIPIENT, check_fails, identity_files, new_token, three_machines, w
 #[test]
 fn the_first_token_ends_with_the_third_voter_and_a_removal_ends_all_tokens() {
     let ([a, mut b, mut c], first) = three_machines(&[]);
-    let (etcdctl, [mut d, e, f]) = (a.etcdctl(), ["d", "e", "f"].map(Machine::new));
+    let etcdctl = a.etcdctl();
+    let [mut d, e, f] = ["d", "e", "f"].map(Machine::new);
     d.check_rejected(&["join", &first], "is used up");
     assert_eq!(etcdctl.json(&["token", "list"]), json!([]));
     // A container reruns its first command.
@@ -19,10 +20,11 @@ fn the_first_token_ends_with_the_third_voter_and_a_removal_ends_all_tokens() {
     wait_for_roles(&etcdctl, "a b c", "");
 
     // A created token admits several machines, and a failed removal changes nothing.
-    let (token, id_of) = (new_token(&etcdctl), |position: usize| {
+    let token = new_token(&etcdctl);
+    let id_of = |position: usize| {
         let status = etcdctl.json(&["autopilot", "status"]);
         status["members"][position]["id"].as_str().unwrap().to_owned()
-    });
+    };
     d.spawn(&["join", &token]).wait_for(READY_LINE);
     check_fails(&etcdctl, "member remove 1234", "member not found");
     succeed(&mut e.command(&["join", &token, "--start=false"]));
@@ -42,7 +44,8 @@ fn the_first_token_ends_with_the_third_voter_and_a_removal_ends_all_tokens() {
 #[test]
 fn the_first_token_also_ends_if_the_machines_use_another_one() {
     let [mut a, b, c] = ["a", "b", "c"].map(Machine::new);
-    let (first, etcdctl) = (a.init(&[]), a.etcdctl());
+    let first = a.init(&[]);
+    let etcdctl = a.etcdctl();
     succeed(&mut b.command(&["join", &new_token(&etcdctl), "--start=false"]));
     etcdctl.run(&["autopilot", "set", "--voters=2"]);
     until("one token", || etcdctl.json(&["token", "list"])[1].is_null());
@@ -52,7 +55,8 @@ fn the_first_token_also_ends_if_the_machines_use_another_one() {
 #[test]
 fn a_restore_does_not_bring_back_a_token() {
     let [mut a, b] = ["a", "b"].map(Machine::new);
-    let (first, target) = (a.init(&[]), a.dir.path().join("backups").display().to_string());
+    let first = a.init(&[]);
+    let target = a.dir.path().join("backups").display().to_string();
     a.etcdctl().run(&["backup", "save", &target, "--encrypt-to", RECIPIENT]);
     a.etcdctl().run(&["token", "revoke", &first]);
     fs::remove_dir_all(a.stop().file("data")).unwrap();

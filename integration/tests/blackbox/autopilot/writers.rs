@@ -209,8 +209,8 @@ fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
     ] {
         let [target, _] = BackupTarget::plain_and_encrypted();
         let mut original = Cluster::start(1);
-        let (old, etcdctl) =
-            (original.path().join("old"), original.own_etcdctl().with_long_timeout());
+        let old = original.path().join("old");
+        let etcdctl = original.own_etcdctl().with_long_timeout();
         etcdctl.run(&["put", "first", ""]);
         original.members[0].terminate();
         copy(&original.members[0].data_dir, &old);

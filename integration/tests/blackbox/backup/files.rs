@@ -54,7 +54,8 @@ fn run_without_space(fixture: &BackupFixture, arguments: &str) {
 fn a_failed_snapshot_save_keeps_the_old_file() {
     let mut fixture = BackupFixture::start();
     fixture.ctl.run(&["put", "k", &"x".repeat(30_000)]);
-    let (ctl, file) = (fixture.ctl.clone(), fixture.path("tmp/file"));
+    let ctl = fixture.ctl.clone();
+    let file = fixture.path("tmp/file");
     let check_fails = |arguments: &[&str], expected: &str| {
         let error = ctl.try_run(&[&["snapshot", "save"], arguments].concat()).expect_err("fails");
         assert!(error.starts_with("exit status: 5") && error.contains(expected), "{error}");
@@ -120,7 +121,8 @@ fn errors_name_the_damaged_file_and_leave_no_temporary_files() {
 
 #[test]
 fn a_slow_backup_is_timestamped_when_its_data_was_captured() {
-    let (mut fixture, release) = (BackupFixture::start(), Arc::new(Once::new()));
+    let mut fixture = BackupFixture::start();
+    let release = Arc::new(Once::new());
     put_megabytes(&fixture.cluster.members[0], 0..8);
     fixture.ctl.endpoints =
         vec![stall_responses(&fixture.cluster.endpoints()[0], 4 << 20, &release)];
@@ -144,7 +146,8 @@ fn wait_for_download(fixture: &BackupFixture) {
 fn stall_responses(url: &str, bytes: u64, release: &Arc<Once>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
-    let (member, release) = (url.trim_start_matches("http://").to_owned(), Arc::clone(release));
+    let member = url.trim_start_matches("http://").to_owned();
+    let release = Arc::clone(release);
     thread::spawn(move || {
         thread::scope(|scope| {
             for client in listener.incoming().flatten() {

@@ -18,7 +18,8 @@ const SECRET_KEY: &str = "secret-key";
 
 /// Starts the mock server, and makes one of its buckets the backup target.
 fn start_mock_store(fixture: &mut BackupFixture) -> Process {
-    let (ca, trusted) = (Authority::new("s3"), fixture.path("ca.pem"));
+    let ca = Authority::new("s3");
+    let trusted = fixture.path("ca.pem");
     fs::write(&trusted, ca.certificate()).expect("written");
     let pair = ca.certify(Subject::here("s3")).write(fixture.cluster.path(), "s3");
     fs::create_dir(fixture.path("bucket")).expect("created");
@@ -108,7 +109,8 @@ fn instruct(server: &mut Process, line: &str) {
 
 #[test]
 fn a_machine_restores_with_the_credentials_in_its_configuration() {
-    let (mut fixture, mut machine) = (BackupFixture::start(), Machine::new("a"));
+    let mut fixture = BackupFixture::start();
+    let mut machine = Machine::new("a");
     let _server = start_mock_store(&mut fixture);
     fixture.run("put key saved");
     fixture.save("first");
@@ -258,11 +260,14 @@ fn credentials_that_may_not_delete_fail_before_the_chain_is_downloaded() {
 
 #[test]
 fn a_member_skips_backup_numbers_if_a_clone_overtakes_its_upload() {
-    let (mut original, mut copy) = (BackupFixture::start(), BackupFixture::start());
+    let mut original = BackupFixture::start();
+    let mut copy = BackupFixture::start();
     crate::timelines::wait_for_timeline(&mut original.cluster);
     let mut server = start_mock_store(&mut original);
-    (copy.target, copy.env) = (original.target.clone(), original.env.clone());
-    let (member, other) = (&mut original.cluster.members[0], &mut copy.cluster.members[0]);
+    copy.target = original.target.clone();
+    copy.env = original.env.clone();
+    let member = &mut original.cluster.members[0];
+    let other = &mut copy.cluster.members[0];
     member.terminate();
     other.kill();
     crate::stale_logs::copy(&member.data_dir, &other.data_dir);
@@ -316,7 +321,8 @@ fn the_machine_that_has_reserved_a_restore_continues_the_backups() {
     let saved = fixture.save("first");
     fixture.backup("restore restored");
     let mut moved = BackupFixture::start();
-    (moved.target, moved.env) = (format!("s3://{LOCATION}"), fixture.env.clone());
+    moved.target = format!("s3://{LOCATION}");
+    moved.env = fixture.env.clone();
     moved.restart_from(&fixture.path("restored"));
     moved.check_fails("save", "--new-cluster");
     let name = format!("{LOCATION}/restore-1-{:.12}", saved["sha256"].as_str().unwrap());
@@ -494,7 +500,8 @@ fn backups_work_with_seaweedfs() {
 
 #[test]
 fn backups_work_with_minio() {
-    let (fixture, address) = (BackupFixture::start(), free_address());
+    let fixture = BackupFixture::start();
+    let address = free_address();
     // MinIO serves each directory in its data directory as a bucket.
     fs::create_dir_all(fixture.path("minio/bucket")).expect("created");
     let mut command = fixture.isolated_command(installed("minio/bin/minio"));

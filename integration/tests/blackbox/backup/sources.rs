@@ -53,8 +53,10 @@ impl Service<http::Request<Body>> for MisroutingProxy {
 #[test]
 fn a_backup_has_the_users_and_leases_that_a_partitioned_member_lacks() {
     let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
-    let (mut fixture, runtime) = (BackupFixture::with_cluster(cluster), Runtime::new().unwrap());
-    let (address, _context) = (free_address(), runtime.enter());
+    let mut fixture = BackupFixture::with_cluster(cluster);
+    let runtime = Runtime::new().unwrap();
+    let address = free_address();
+    let _context = runtime.enter();
     let [stale, healthy] = [0, 1].map(|at| fixture.ctl.endpoints[at].clone());
     let [stale, healthy] = [stale, healthy].map(|it| Endpoint::new(it).unwrap().connect_lazy());
     let proxy = MisroutingProxy { stale, healthy, misrouted: Arc::default() };

@@ -63,7 +63,8 @@ fn serve_udp(socket: &UdpSocket, records: &[ResourceRecord<'_>]) -> io::Result<(
 
 fn serve_tcp(listener: &TcpListener, records: &[ResourceRecord<'_>]) -> io::Result<()> {
     loop {
-        let (mut stream, mut length) = (listener.accept()?.0, [0; 2]);
+        let mut stream = listener.accept()?.0;
+        let mut length = [0; 2];
         stream.read_exact(&mut length)?;
         let mut query = vec![0; u16::from_be_bytes(length).into()];
         stream.read_exact(&mut query)?;

@@ -29,7 +29,8 @@ fn a_record_that_does_not_resolve_stops_a_bootstrap_but_not_a_join() {
 #[test]
 fn a_gateway_without_a_valid_record_falls_back_only_to_explicit_endpoints() {
     let cluster = Cluster::start(1);
-    let (url, address) = (&cluster.members[0].client_url, free_address());
+    let url = &cluster.members[0].client_url;
+    let address = free_address();
     let dns = NameServer::start(&[("_etcd-client._tcp.a.test", url)]);
     let mut command = dns.for_command(Command::new(&Server::under_test().path));
     command.args(["gateway", "start", "--discovery-srv=a.test", "--listen-addr", &address]);

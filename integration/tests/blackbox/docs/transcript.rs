@@ -20,7 +20,9 @@ pub(super) struct Step {
 pub(super) fn steps(page: &str) -> Vec<Step> {
     let text =
         fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).expect(page);
-    let (mut steps, mut heading, mut is_console) = (Vec::<Step>::new(), "", false);
+    let mut steps = Vec::<Step>::new();
+    let mut heading = "";
+    let mut is_console = false;
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if let Some(language) = line.trim_start().strip_prefix("```") {
@@ -76,7 +78,8 @@ fn compare_line(documented: &str, real: &str) -> Option<RealIds> {
     let is_id = |word: &str| word.len() >= 12 && word.chars().all(|c| c.is_ascii_hexdigit());
     let is_duration =
         |word: &str| word.starts_with(|c: char| c.is_ascii_digit()) && word.ends_with('s');
-    let (mut real, mut ids) = (words(real), RealIds::new());
+    let mut real = words(real);
+    let mut ids = RealIds::new();
     for word in words(documented) {
         let actual = real.next()?;
         if let Some(start) = word.strip_suffix("...") {

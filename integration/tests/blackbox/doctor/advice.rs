@@ -16,11 +16,12 @@ use crate::secured::Certificates;
 
 #[test]
 fn both_nospace_fixes_work_with_a_member_down_and_change_no_other_cluster() {
-    let (mut cluster, other) = (Cluster::start_with(3, &[QUOTA]), Cluster::start(1));
+    let mut cluster = Cluster::start_with(3, &[QUOTA]);
+    let other = Cluster::start(1);
     cluster.make_leader(0);
     cluster.members[2].kill();
-    let (etcdctl, mut client) =
-        (cluster.own_etcdctl().to(&cluster.endpoints()[..1]), cluster.members[0].client());
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    let mut client = cluster.members[0].client();
     put(&cluster.members[0], "kept");
     fill_quota(&mut client);
     let report = Report::wait_for(&etcdctl, &[], &["alarm-nospace", "member-down m2"]);
@@ -48,7 +49,8 @@ fn both_nospace_fixes_work_with_a_member_down_and_change_no_other_cluster() {
 
 #[test]
 fn peers_move_to_tls_while_all_members_serve() {
-    let (mut cluster, certificates) = (Cluster::start(3), Certificates::new());
+    let mut cluster = Cluster::start(3);
+    let certificates = Certificates::new();
     let etcdctl = cluster.own_etcdctl();
     let restart = |member: &mut Member, command: &str| {
         let files = certificates.member_flags(&member.name);
@@ -75,8 +77,10 @@ fn peers_move_to_tls_while_all_members_serve() {
 
 #[test]
 fn a_backup_without_its_file_or_from_another_cluster_counts_as_missing() {
-    let (cluster, other) = (Cluster::start(1), Cluster::start(1));
-    let (etcdctl, target) = (cluster.own_etcdctl(), cluster.path().join("my backups"));
+    let cluster = Cluster::start(1);
+    let other = Cluster::start(1);
+    let etcdctl = cluster.own_etcdctl();
+    let target = cluster.path().join("my backups");
     let flag = format!("--backup={}", target.display());
     for _ in 0..2 {
         Report::wait_for(&etcdctl, &[&flag], &["backup-missing"]).follow("backup-missing", "save");
@@ -208,8 +212,10 @@ fn a_lost_member_is_replaced_and_a_forced_start_recovers_from_quorum_loss() {
 #[test]
 fn a_wrong_peer_url_is_corrected() {
     let mut cluster = Cluster::start(3);
-    let (etcdctl, id) = (cluster.own_etcdctl().to(&cluster.endpoints()[..1]), cluster.member_id(2));
-    let (id, wrong) = (format!("{id:x}"), format!("--peer-urls=http://{}", free_address()));
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
+    let id = cluster.member_id(2);
+    let id = format!("{id:x}");
+    let wrong = format!("--peer-urls=http://{}", free_address());
     eventually(WAIT_MAX, "an update", || etcdctl.try_run(&["member", "update", &id, &wrong]));
     cluster.members[..2].iter().for_each(|member| put(member, "updated"));
     // Stop the members gracefully. A killed member can forget that the update is committed, and
@@ -241,7 +247,8 @@ fn a_slow_disk_is_fixed_by_longer_timeouts_or_by_moving_the_wal() {
     examine(&cluster, "!slow-syncs");
 
     cluster.terminate(0);
-    let [old, new] = [cluster.members[0].data_dir.clone(), cluster.path().join("fast")];
+    let old = cluster.members[0].data_dir.clone();
+    let new = cluster.path().join("fast");
     let [old, new] = [&old, &new].map(|path| path.to_str().expect("the path is text"));
     let places = [("DATA_DIRECTORY", old), ("NEW_DIRECTORY", new)];
     run_in_shell(&report.command("slow-syncs", "mv ", &places));

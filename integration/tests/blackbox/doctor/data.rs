@@ -16,7 +16,8 @@ const LOW_THRESHOLDS: &str = "--threshold=history-revisions=10,prefix-size=500kB
 #[test]
 fn growth_history_large_prefixes_busy_clients_and_a_full_quota_are_reported() {
     let cluster = Cluster::start_with(1, &[QUOTA]);
-    let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
+    let etcdctl = cluster.own_etcdctl();
+    let mut client = cluster.client();
     let setup = ["auth-disabled", "no-fault-tolerance", "!dominant-client"];
     Report::wait_for(&etcdctl, &[], &setup);
     let idle = ["!quota-filling", "!history-uncompacted", "!large-prefix"];
@@ -52,7 +53,8 @@ fn history_large_prefixes_and_a_full_quota_are_reported_for_etcd_3_4() {
         1,
         &[QUOTA, "--auto-compaction-retention=0"],
     );
-    let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
+    let etcdctl = cluster.own_etcdctl();
+    let mut client = cluster.client();
     put_large(&mut client);
     let flags = [LOW_THRESHOLDS, "--threshold=quota-percent=20"];
     let found = ["history-uncompacted", "large-prefix", "quota-filling"];
@@ -68,7 +70,8 @@ fn low_disk_space_is_reported() {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     cluster.members[0].data_dir = disk.path().join("data");
     cluster.start_all();
-    let (etcdctl, flags) = (cluster.own_etcdctl(), ["--threshold=disk-free=100MB"]);
+    let etcdctl = cluster.own_etcdctl();
+    let flags = ["--threshold=disk-free=100MB"];
     Report::wait_for(&etcdctl, &flags, &["!disk-filling"]);
     disk.fill();
     let report = Report::wait_for(&etcdctl, &flags, &["disk-filling m0"]);

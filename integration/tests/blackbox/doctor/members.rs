@@ -135,7 +135,7 @@ pub(crate) fn set_faults(cluster: &mut Cluster, position: usize, faults: &[&str]
     }
     let member = &mut cluster.members[position];
     let (_, port) = member.client_url.rsplit_once(':').expect("the URL has a port");
-    let (port, preload) =
-        (format!("CLIENT_PORT={port}"), format!("LD_PRELOAD={}", library.display()));
+    let port = format!("CLIENT_PORT={port}");
+    let preload = format!("LD_PRELOAD={}", library.display());
     member.set_launcher(&[&["env", port.as_str(), preload.as_str()], faults].concat());
 }

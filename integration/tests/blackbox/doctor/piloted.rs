@@ -25,12 +25,14 @@ pub(crate) struct Machines {
 impl Machines {
     /// Starts `count` machines, one after the other, and passes `flags` to all of them.
     pub(crate) fn start(count: usize, flags: &[&str]) -> Self {
-        let (server, temp_dir) = (Server::under_test(), TempDir::new().expect("a folder is made"));
+        let server = Server::under_test();
+        let temp_dir = TempDir::new().expect("a folder is made");
         let mut this = Self { processes: Vec::new(), endpoints: Vec::new(), temp_dir };
         for position in 0..count {
             let address = eventually(WAIT_MAX, "two adjacent ports", || {
                 let free = || free_address().parse::<SocketAddr>().expect("it is an address");
-                let (clients, peers) = (free(), free());
+                let clients = free();
+                let peers = free();
                 if clients.port() + 1 == peers.port() { Ok(clients) } else { Err(peers) }
             });
             // The token from `init` admits only the machines of the three voters.
@@ -114,7 +116,8 @@ fn the_advice_for_an_init_cluster_does_not_conflict_with_its_autopilot() {
 #[test]
 fn scheduled_backups_are_checked_without_a_flag() {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &["--backup-interval=1s"]);
-    let (ctl, target) = (cluster.own_etcdctl(), cluster.path().join("backups"));
+    let ctl = cluster.own_etcdctl();
+    let target = cluster.path().join("backups");
     cluster.members[0].add_flag(format!("--backup-target={}", target.display()));
     cluster.start_all();
     let events =

@@ -14,7 +14,8 @@ use super::{Binaries, flag};
 /// Writes a large value and restarts, twice. The value exceeds the size above which deleted files
 /// are truncated in steps.
 fn write_and_restart(host: &mut Host) {
-    let (ours, mut keys) = (Binaries::ours(), Keys::new());
+    let ours = Binaries::ours();
+    let mut keys = Keys::new();
     for _ in 0..2 {
         host.start_and_check(&ours, &keys);
         host.put(&mut keys, &"v".repeat(300_000));
@@ -43,7 +44,8 @@ fn directories_that_cannot_be_synced_are_tolerated() {
     let mut host = Host::new(&[]);
     host.set_fault("FAULT_NO_DIRECTORY_SYNC=1");
     write_and_restart(&mut host);
-    let (directory, stopped) = (host.path("drop"), flag("data-dir", &host.path("drop/stopped")));
+    let directory = host.path("drop");
+    let stopped = flag("data-dir", &host.path("drop/stopped"));
     let [first, second] = ["1.db", "2.db"].map(|name| directory.join(name).display().to_string());
     let endpoints = format!("--endpoints={}", host.member().client_url);
     for fault in
@@ -69,9 +71,11 @@ fn a_copy_of_a_live_data_directory_has_a_consistent_state_or_fails_to_start() {
     let requested =
         std::env::var("ETCDD_COPIES").ok().map(|count| count.parse().expect("a number"));
     let (copies, values) = requested.map_or((3, 10), |copies| (copies, 1_500));
-    let (mut host, mut other) = (Host::new(&[]), Host::new(&[]));
+    let mut host = Host::new(&[]);
+    let mut other = Host::new(&[]);
     host.start_and_check(&Binaries::ours(), &Keys::new());
-    let (mut client, mut random) = (host.member().client(), fastrand::Rng::with_seed(1));
+    let mut client = host.member().client();
+    let mut random = fastrand::Rng::with_seed(1);
     let mut put = move || {
         let value: String = (0..100_000).map(|_| random.alphanumeric()).collect();
         let key = format!("load/{}", random.u32(..values));
@@ -85,7 +89,8 @@ fn a_copy_of_a_live_data_directory_has_a_consistent_state_or_fails_to_start() {
             put();
         }
     });
-    let (mut failed, mut refused) = (0, 0);
+    let mut failed = 0;
+    let mut refused = 0;
     for nth in 0..copies {
         remove(&other.root);
         let copied = Command::new("cp").arg("-r").args([&host.root, &other.root]).status();

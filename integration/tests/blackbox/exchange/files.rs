@@ -10,11 +10,13 @@ use super::{Binaries, check_with_bbolt, flag, start_and_check, write_history};
 
 #[test]
 fn etcdutl_output_matches_upstream() {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.7");
     for writer in [&ours, &theirs] {
         let cluster = writer.start(1);
         write_history(&cluster, &mut Rng::with_seed(1));
-        let (saved, directory) = (theirs.save(&cluster), cluster.path().display());
+        let saved = theirs.save(&cluster);
+        let directory = cluster.path().display();
         let file = format!("{saved}.copy");
         let mut lines = Vec::new();
         for format in ["simple", "json", "fields", "table", "protobuf"] {
@@ -68,7 +70,8 @@ fn a_snapshot_is_restored_with_optional_engines() {
 
 #[test]
 fn a_bumped_revision_survives_later_restores() {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.7");
     let mut cluster = ours.start(1);
     let before = write_history(&cluster, &mut Rng::with_seed(3));
     let mut revision: u64 = before["revision"].as_str().unwrap().parse().unwrap();
@@ -86,7 +89,8 @@ fn a_bumped_revision_survives_later_restores() {
 
 #[test]
 fn an_etcd_data_directory_is_defragmented_and_migrated() {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.7");
     let mut cluster = theirs.start(1);
     let (dir, db) = {
         let root = &cluster.members[0].data_dir;

@@ -89,7 +89,8 @@ impl Session {
         let all = |revision: i64| json!({"key": "AA==", "range_end": "AA==", "revision": revision});
         let newest = self.call("kv/range", &all(0));
         // The gateways of etcd 3.4 and 3.5 have no endpoint for `HashKV`.
-        let (path, endpoints) = (Tools::installed().etcdctl("3.7"), vec![self.url.clone()]);
+        let path = Tools::installed().etcdctl("3.7");
+        let endpoints = vec![self.url.clone()];
         let etcdctl = Etcdctl { path, endpoints, flags: vec![AS_ROOT.to_owned()] };
         let hashed = &etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
         let compacted = hashed["compact_revision"].as_i64().expect("a history has a compaction");

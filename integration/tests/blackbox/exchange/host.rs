@@ -63,7 +63,8 @@ impl Host {
 
     /// Writes a new key to the running server, and adds it to `keys`.
     pub(super) fn put(&mut self, keys: &mut Keys, value: &str) {
-        let (key, mut client) = (format!("k/{}", keys.len()), self.member().client());
+        let key = format!("k/{}", keys.len());
+        let mut client = self.member().client();
         eventually(WAIT_MAX, "a put", || client.put(&key, value));
         keys.insert(key, value.to_owned());
     }

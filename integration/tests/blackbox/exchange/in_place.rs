@@ -14,7 +14,8 @@ use super::{Binaries, digests, flag};
 
 /// Returns a host on which etcd has written a key and then stopped.
 fn after_etcd(release: &str, flags: &[&str]) -> (Host, Keys) {
-    let (mut host, mut keys) = (Host::new(flags), Keys::new());
+    let mut host = Host::new(flags);
+    let mut keys = Keys::new();
     host.start_and_check(&Binaries::of(release), &keys);
     host.put(&mut keys, "by etcd");
     host.member().terminate();
@@ -60,9 +61,11 @@ fn the_placeholder_names_the_command_that_saves_the_current_data() {
     let ours = Binaries::ours();
     let (mut host, mut keys) = after_etcd("3.6", &[]);
     continue_with_etcdd(&mut host, &mut keys);
-    let (db, file) = (host.root.join("member/snap/db"), host.path("saved.db"));
+    let db = host.root.join("member/snap/db");
+    let file = host.path("saved.db");
     fs::copy(&db, &file).expect("there is room");
-    let (name, target) = (file.to_str().unwrap(), flag("data-dir", &host.path("restored")));
+    let name = file.to_str().unwrap();
+    let target = flag("data-dir", &host.path("restored"));
     for arguments in [
         &["snapshot", "restore", "--skip-hash-check", &target, name][..],
         &["snapshot", "status", name],
@@ -92,9 +95,11 @@ fn the_placeholder_names_the_command_that_saves_the_current_data() {
 
 #[test]
 fn a_failed_restore_of_the_placeholder_bootstraps_no_cluster() {
-    let (mut host, ours) = (Host::new(&[]), Binaries::ours());
+    let mut host = Host::new(&[]);
+    let ours = Binaries::ours();
     continue_with_etcdd(&mut host, &mut Keys::new());
-    let (db, failed) = (host.root.join("member/snap/db"), host.path("failed"));
+    let db = host.root.join("member/snap/db");
+    let failed = host.path("failed");
     let target = flag("data-dir", &failed);
     let arguments = ["snapshot", "restore", "--skip-hash-check", &target, db.to_str().unwrap()];
     Binaries::of("3.7").attempt(&arguments).expect_err("it is no database");
@@ -106,7 +111,8 @@ fn a_failed_restore_of_the_placeholder_bootstraps_no_cluster() {
 #[test]
 fn an_etcd_backup_copied_over_a_converted_directory_works_again() {
     let (mut host, mut keys) = after_etcd("3.7", &[]);
-    let (ours, backup) = (Binaries::ours(), host.path("backup"));
+    let ours = Binaries::ours();
+    let backup = host.path("backup");
     copy(&host.root, &backup);
     continue_with_etcdd(&mut host, &mut keys.clone());
     let log = fs::read_dir(host.root.join("member/wal")).expect("there is a log");
@@ -125,7 +131,8 @@ fn an_etcd_backup_copied_over_a_converted_directory_works_again() {
 fn the_conversion_summary_labels_its_values() {
     let mut host = Host::new(&[]);
     continue_with_etcdd(&mut host, &mut Keys::new());
-    let (from, to) = (flag("data-dir", &host.root), flag("output-dir", &host.path("new")));
+    let from = flag("data-dir", &host.root);
+    let to = flag("output-dir", &host.path("new"));
     let summary = Binaries::ours().run(&["convert", &from, &to]);
     let labels = summary.lines().filter_map(|line| Some(line.split_once(": ")?.0));
     let expected = ["hash", "revision", "compact revision", "records", "raft log entries"];
@@ -143,7 +150,8 @@ fn the_conversion_tells_the_operator_to_replace_jobs_that_copy_the_database() {
 fn the_old_etcd_files_are_logged_and_etcdutl_cleanup_removes_them() {
     let ours = Binaries::ours();
     let (mut host, keys) = after_etcd("3.7", &[]);
-    let (cleanup, former) = (flag("data-dir", &host.root), host.root.join("member/etcd-former"));
+    let cleanup = flag("data-dir", &host.root);
+    let former = host.root.join("member/etcd-former");
     ours.attempt(&["cleanup", &cleanup]).expect_err("etcd's files are the only data");
     host.start_and_check(&ours, &keys);
     host.member().wait_for_log(&[former.to_str().unwrap(), "etcdutl cleanup --data-dir"]);
@@ -200,7 +208,8 @@ pub(super) fn crash_at_every_rename(host: &mut Host, keys: &Keys, directories: &
 
 #[test]
 fn v2_keys_survive_the_conversion() {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.4.23"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.4.23");
     let (mut host, keys) = after_etcd("3.4.23", &["--enable-v2"]);
     host.start_and_check(&theirs, &keys);
     let endpoints = format!("--endpoints={}", host.member().client_url);

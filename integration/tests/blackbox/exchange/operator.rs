@@ -88,7 +88,8 @@ impl Operator {
 
     fn write_and_stop(&mut self) {
         self.host.put(&mut self.directory.keys, &self.random.u32(..).to_string());
-        (self.directory.has_member, self.directory.is_interrupted) = (true, false);
+        self.directory.has_member = true;
+        self.directory.is_interrupted = false;
         if self.random.bool() {
             self.host.member().kill();
         } else {
@@ -154,7 +155,8 @@ impl Operator {
 
     fn restore(&mut self) {
         let Some(keys) = self.saved.clone() else { return };
-        let (is_ours, file) = (self.random.bool(), self.host.path("saved.db"));
+        let is_ours = self.random.bool();
+        let file = self.host.path("saved.db");
         if self.directory.has_member {
             let binaries = if is_ours { &self.ours } else { &self.theirs };
             let (_, error) = self.host.restore(binaries, &file).expect_err("it has data");

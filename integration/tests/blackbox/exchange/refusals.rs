@@ -26,7 +26,8 @@ fn a_bad_snapshot_file_is_named_in_the_error_and_leaves_no_directory() {
     };
     let mut zeroed = intact.clone();
     zeroed[2 * 4096..intact.len() / 2].fill(0);
-    let (checked, unchecked) = ("--skip-hash-check=false", "--skip-hash-check");
+    let checked = "--skip-hash-check=false";
+    let unchecked = "--skip-hash-check";
     let target = cluster.path().join("new");
     for (content, check, expected) in [
         (Vec::new(), unchecked, "empty"),
@@ -48,7 +49,8 @@ fn a_bad_snapshot_file_is_named_in_the_error_and_leaves_no_directory() {
 
 #[test]
 fn an_etcd_directory_is_converted_once_and_only_if_it_is_intact() {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.7");
     let mut random = Rng::with_seed(6);
     let mut cluster = theirs.start(1);
     let content = write_history(&cluster, &mut random);
@@ -91,12 +93,14 @@ fn an_etcd_directory_is_converted_once_and_only_if_it_is_intact() {
 
 #[test]
 fn both_servers_reject_the_output_of_an_interrupted_command_until_it_is_rerun() {
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.7");
     let mut cluster = ours.start(1);
     let content = write_history(&cluster, &mut Rng::with_seed(7));
     let file = ours.save(&cluster);
     cluster.terminate(0);
-    let (from, new) = (flag("data-dir", &cluster.members[0].data_dir), cluster.path().join("new"));
+    let from = flag("data-dir", &cluster.members[0].data_dir);
+    let new = cluster.path().join("new");
     cluster.members[0].data_dir.clone_from(&new);
     for (arguments, owner) in [
         (["snapshot", "restore", &file, &flag("data-dir", &new)], &ours),
@@ -128,8 +132,10 @@ fn both_servers_reject_the_output_of_an_interrupted_command_until_it_is_rerun() 
 #[test]
 fn a_full_disk_leaves_no_partial_output() {
     harness::require_root();
-    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
-    let (volume, small) = (Disk::new(), Disk::of_size("40k"));
+    let ours = Binaries::ours();
+    let theirs = Binaries::of("3.7");
+    let volume = Disk::new();
+    let small = Disk::of_size("40k");
     let mut cluster = Cluster::prepare(&theirs.server, 1, &super::FLAGS);
     volume.path().clone_into(&mut cluster.members[0].data_dir);
     cluster.start_all();
@@ -139,8 +145,10 @@ fn a_full_disk_leaves_no_partial_output() {
     cluster.terminate(0);
 
     // The directory is a mount point, so it cannot be renamed.
-    let (old, new) = (volume.path().join("member"), volume.path().join("member/lsm"));
-    let (before, from) = (digests(&old), flag("data-dir", volume.path()));
+    let old = volume.path().join("member");
+    let new = volume.path().join("member/lsm");
+    let before = digests(&old);
+    let from = flag("data-dir", volume.path());
     volume.fill();
     assert!(ours.attempt(&["defrag", &from]).expect_err("it is full").1.contains("no space left"));
     cluster.members[0].replace_binary(&ours.server);

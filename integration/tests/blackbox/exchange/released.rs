@@ -97,8 +97,10 @@ fn finishing_an_upgrade_corrects_the_hash_and_continues_backups() {
 fn the_redo_file_force_token_and_fence_of_release_0_1_4_are_preserved() {
     let mut cluster = unpack_cluster("format-3-timelines", 2, &[]);
     // Without the Raft log, the writes up to revision 59 are only in the redo file.
-    let (directory, forced) = (cluster.path().to_owned(), &mut cluster.members[0]);
-    let (no_log, file) = (flag("wal-dir", &directory.join("none")), directory.join("salvaged.db"));
+    let directory = cluster.path().to_owned();
+    let forced = &mut cluster.members[0];
+    let no_log = flag("wal-dir", &directory.join("none"));
+    let file = directory.join("salvaged.db");
     let data_dir = flag("data-dir", &forced.data_dir);
     Binaries::ours().run(&["snapshot", "salvage", &data_dir, &no_log, file.to_str().unwrap()]);
     let status = Binaries::ours().run(&["snapshot", "status", file.to_str().unwrap()]);
@@ -117,7 +119,8 @@ fn the_redo_file_force_token_and_fence_of_release_0_1_4_are_preserved() {
 fn the_backups_and_the_ledger_of_release_0_1_5_are_continued() {
     let mut cluster = unpack_cluster("format-3-ledger", 1, &[]);
     cluster.start_all();
-    let (etcdctl, target) = (cluster.own_etcdctl(), cluster.path().join("backups"));
+    let etcdctl = cluster.own_etcdctl();
+    let target = cluster.path().join("backups");
     let target = target.to_str().expect("the path is text");
     check_hash(&etcdctl, 4, 3_697_443_389);
     let saved = etcdctl.run(&["backup", "save", target]);
@@ -142,8 +145,8 @@ fn an_open_cluster_continues_alongside_etcd() {
 
 #[test]
 fn a_journal_with_a_checkpoint_opens_with_all_its_data() {
-    let (database, directory) =
-        (Postgres::start(), tempfile::tempdir().expect("a temporary folder"));
+    let database = Postgres::start();
+    let directory = tempfile::tempdir().expect("a temporary folder");
     unpack("format-3-journal", directory.path());
     database.sql(&fs::read_to_string(directory.path().join("journal.sql")).expect("it is text"));
     assert_ne!(database.sql("select count(*) from etcdd_pieces").trim(), "0");
@@ -207,8 +210,10 @@ fn a_separate_directory_is_moved_into_the_data_directory() {
 
 #[test]
 fn moving_a_separate_directory_continues_after_a_crash_at_any_rename() {
-    let (mut host, mut keys) = (host_with_separate_directory(), Keys::new());
-    let (root, separate) = (host.root.clone(), host.path("m0.etcdd"));
+    let mut host = host_with_separate_directory();
+    let mut keys = Keys::new();
+    let root = host.root.clone();
+    let separate = host.path("m0.etcdd");
     host.member().data_dir.clone_from(&separate);
     host.start_and_check(&Binaries::ours(), &keys);
     host.put(&mut keys, "only in the separate directory");
@@ -229,7 +234,8 @@ fn a_separate_directory_does_not_replace_a_later_restore() {
         fs::rename(host.root.join("member"), host.path("old")).expect("it can be renamed");
         host.check_start_fails(&ours, "without --wal-dir");
         // etcd's WAL has the right member and cluster IDs, but lacks the later entries.
-        let (separate, outdated) = (host.path(location), flag("wal-dir", &host.path("old/wal")));
+        let separate = host.path(location);
+        let outdated = flag("wal-dir", &host.path("old/wal"));
         host.member().data_dir = separate;
         host.member().add_flag(outdated);
         host.check_start_fails(&ours, "leave out --wal-dir");

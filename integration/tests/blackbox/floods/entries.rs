@@ -90,7 +90,8 @@ fn create_request(create: WatchCreateRequest) -> WatchRequest {
 }
 
 fn delete_all() -> Request {
-    let (key, range_end) = ("/k/".into(), "/k0".into());
+    let key = "/k/".into();
+    let range_end = "/k0".into();
     Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })
 }
 
@@ -187,7 +188,8 @@ fn unread_watch_events_with_previous_values_use_bounded_memory() {
     let deleted = connection.txn([delete_all()]).expect("the member serves");
     let start_revision = deleted.header.expect("there is one").revision;
     let before = reset_peak(&mut cluster.members[0]);
-    let (key, range_end) = ("/k/".into(), "/k0".into());
+    let key = "/k/".into();
+    let range_end = "/k0".into();
     let create =
         WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
     let mut unread = RawHttp2Client::connect(&cluster.members[0].client_url);
@@ -216,7 +218,8 @@ fn unread_watch_events_with_previous_values_use_bounded_memory() {
 #[test]
 fn unread_watch_events_of_ignore_value_puts_use_bounded_memory() {
     let (mut cluster, connection) = member_with_large_values();
-    let (key, range_end) = ("/k/".into(), "/k0".into());
+    let key = "/k/".into();
+    let range_end = "/k0".into();
     let all = WatchCreateRequest { key, range_end, ..Default::default() };
     let mut live = connection.watch(all.clone());
     let rewrite = |number| Request::RequestPut(PutRequest { ignore_value: true, ..put(number) });

@@ -90,7 +90,8 @@ fn a_time_selects_a_revision_in_each_command_and_survives_a_restart() {
 #[test]
 fn a_member_that_has_missed_writes_does_not_guess_their_times() {
     let (mut cluster, all) = start(Server::under_test(), 3, &[]);
-    let (leader, endpoints) = (cluster.leader(), cluster.endpoints());
+    let leader = cluster.leader();
+    let endpoints = cluster.endpoints();
     let absent = (leader + 1) % 3;
     let [working, lagging] = [leader, absent].map(|at| all.to(&endpoints[at..=at]));
     cluster.members[absent].pause();

@@ -314,7 +314,8 @@ fn a_quota_does_not_block_a_rollback_whose_result_fits() {
 #[test]
 fn a_quota_blocks_an_import_of_kubernetes_objects_only_if_the_result_does_not_fit() {
     let (cluster, ctl) = etcdd();
-    let (file, large) = (cluster.path().join("export").display().to_string(), "v".repeat(900));
+    let file = cluster.path().join("export").display().to_string();
+    let large = "v".repeat(900);
     fill(&ctl, [("/registry/t/a".to_owned(), &*large), ("/registry/t/z".to_owned(), "v")]);
     let before = contents(&ctl);
     fs::write(&file, ctl.run(&["export", "/"])).unwrap();
@@ -345,7 +346,8 @@ fn each_kubernetes_object_gets_a_revision_and_other_keys_share_one() {
     for (key, value) in [("/a", "v"), ("/c", "v"), ("/z", "v")].into_iter().chain(objects) {
         ctl.run(&["put", key, value]);
     }
-    let ([exported, _], before) = (run(&ctl, "export"), contents(&ctl));
+    let [exported, _] = run(&ctl, "export");
+    let before = contents(&ctl);
     run(&ctl, "del / --prefix");
     let file = cluster.path().join("plan").display().to_string();
     let [_, stderr] = run(&ctl, &format!("rollback / --rev=7 -y --plan-file={file}"));
@@ -388,7 +390,8 @@ fn objects_under_an_encryption_key_that_no_current_object_uses_are_refused() {
     assert!(refusal(3).contains("aescbc:v1:old"));
     assert_eq!([refusal(2), refusal(4)], ["", ""]);
 
-    let (before, export) = (contents(&ctl), ctl.run(&["export", "--rev=3"]));
+    let before = contents(&ctl);
+    let export = ctl.run(&["export", "--rev=3"]);
     let rollback = ["rollback", "/registry/secrets/", "--rev=3", "-y", "--skip-encryption-check"];
     check_fails(&ctl, &rollback[..4], "pass --skip-encryption-check");
     ctl.try_run_with_input(&["import", "-"], &export).expect_err("the key is retired");
@@ -464,7 +467,8 @@ fn lower_server_limits_never_split_an_atomic_rollback() {
 #[test]
 fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
     let (cluster, ctl) = etcdd();
-    let (dir, [identity, _]) = (cluster.path().display(), identity_files(cluster.path()));
+    let dir = cluster.path().display();
+    let [identity, _] = identity_files(cluster.path());
     let save = format!("backup save {dir}/backups --encrypt-to={RECIPIENT}");
     for line in ["put k first", &format!("snapshot save {dir}/db"), &save, "put k second"] {
         run(&ctl, line);

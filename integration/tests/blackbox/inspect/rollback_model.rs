@@ -54,7 +54,8 @@ impl Writer {
     /// so that keys often return to an earlier value.
     fn churn(&mut self) -> State {
         for _ in 0..40 {
-            let (key, value) = (self.random_key(), ["", "x", "y"].get(self.rng.usize(..5)));
+            let key = self.random_key();
+            let value = ["", "x", "y"].get(self.rng.usize(..5));
             self.write(&key, value.map(|value| (*value).to_owned()));
         }
         self.state.clone()
@@ -86,7 +87,8 @@ fn copy_key(key: &str, from: &State, to: &mut State) {
 }
 
 fn check(cluster: &Cluster, ctl: &Etcdctl, seed: u64) {
-    let (root, mut rng) = (format!("/{seed}/"), Rng::with_seed(seed));
+    let root = format!("/{seed}/");
+    let mut rng = Rng::with_seed(seed);
     let keys = Vec::from_iter((0..32).map(|at| format!("{root}{at:b}")));
     let lease = ctl.json(&["lease", "grant", "3600"])["ID"].as_i64().expect("a lease has an ID");
     let mut writer = Writer {
@@ -101,9 +103,12 @@ fn check(cluster: &Cluster, ctl: &Etcdctl, seed: u64) {
     let planned = writer.churn();
 
     let prefixes = [(); 2].map(|()| format!("{root}{}", ["", "1", "10", "110"][rng.usize(..4)]));
-    let (deleted_only, leased, ops) = (rng.u8(..3) == 0, rng.bool(), [1, 3, 128][rng.usize(..3)]);
+    let deleted_only = rng.u8(..3) == 0;
+    let leased = rng.bool();
+    let ops = [1, 3, 128][rng.usize(..3)];
     let writes = Vec::from_iter(keys.iter().filter(|key| {
-        let (then, now) = (earlier.get(*key), planned.get(*key));
+        let then = earlier.get(*key);
+        let now = planned.get(*key);
         prefixes.iter().any(|prefix| key.starts_with(prefix))
             && then != now
             && (now.is_none() || !deleted_only)
@@ -115,8 +120,8 @@ fn check(cluster: &Cluster, ctl: &Etcdctl, seed: u64) {
          --prefix --max-txn-ops={ops} --plan-file={file}",
         prefixes.join(" ")
     );
-    let (mut rollback, mut touched) =
-        (ctl.spawn(&Vec::from_iter(line.split(' '))), BTreeSet::new());
+    let mut rollback = ctl.spawn(&Vec::from_iter(line.split(' ')));
+    let mut touched = BTreeSet::new();
     rollback.wait_for_line("Plan: ", WAIT_MAX).expect("it has planned");
     writer.interfere(&planned, &mut touched);
     if !writes.is_empty() {

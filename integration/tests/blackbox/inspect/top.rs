@@ -78,7 +78,8 @@ fn permissions_are_checked() {
     ] {
         ctl.run(&command.split(' ').collect::<Vec<_>>());
     }
-    let (ann, root) = ("--user=ann:a", "--user=root:r");
+    let ann = "--user=ann:a";
+    let root = "--user=root:r";
     assert_eq!(rows(&ctl, &["du", "own/", ann])[0]["bytes"], 7);
     for command in ["du", "export", "top"] {
         check_fails(&ctl, &[command, ann], "permission denied");

@@ -64,7 +64,8 @@ fn entries_and_checkpoints_pass_through_pgbouncer() {
 fn lose_all_disks_twice(mut cluster: Cluster, database: &Postgres) {
     // A checkpoint is due when the entries exceed half the size of the state. Make the state large
     // enough that the load's entries alone do not.
-    let (mut client, large) = (cluster.members[0].client(), "v".repeat(1 << 20));
+    let mut client = cluster.members[0].client();
+    let large = "v".repeat(1 << 20);
     for _ in 0..4 {
         client.put("large", &large).expect("a put succeeds");
     }

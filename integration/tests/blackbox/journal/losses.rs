@@ -20,7 +20,9 @@ fn a_failover_to_a_lagging_standby_stops_the_members_and_their_data_can_be_saved
     let mut standby = primary.standby(Replication::Asynchronous);
     let url = url_for(&[primary.address(), standby.address()]);
     let mut cluster = Cluster::prepare_journaled(&url, 4, &SHORT_TIMEOUTS);
-    let (running, down, new) = ([0_usize, 1], 2, 3);
+    let running = [0_usize, 1];
+    let down = 2;
+    let new = 3;
     cluster.start_members(&[0, 1, down]);
     put(&cluster.members[0], "replicated");
     primary.wait_for_replay(&standby);

@@ -46,7 +46,8 @@ fn a_leader_that_was_frozen_beyond_its_expiry_returns_as_a_new_member() {
     let database = Postgres::start();
     let mut cluster = Cluster::start_journaled(&database.url(), 2, &SHORT_TIMEOUTS);
     let frozen = cluster.leader();
-    let (other, former_id) = (1 - frozen, cluster.member_id(frozen));
+    let other = 1 - frozen;
+    let former_id = cluster.member_id(frozen);
     cluster.members[frozen].pause();
     put(&cluster.members[other], "meanwhile");
     wait_for_list(&cluster, other, &format!("m{other}"));
@@ -115,7 +116,8 @@ fn an_unreachable_member_logs_its_peer_url() {
     let database = Postgres::start();
     let mut cluster = Cluster::prepare_journaled(&database.url(), 2, &SHORT_TIMEOUTS);
     cluster.members[0].start();
-    let (member, url) = (&mut cluster.members[1], format!("http://{}", free_address()));
+    let member = &mut cluster.members[1];
+    let url = format!("http://{}", free_address());
     member.add_flag(format!("--initial-advertise-peer-urls={url}"));
     member.spawn();
     member.wait_for_log(&["not serving clients yet", &url]);

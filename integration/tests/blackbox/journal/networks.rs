@@ -14,7 +14,8 @@ use crate::doctor::members::set_faults;
 fn followers_serve_if_the_leader_becomes_unreachable_at_its_peer_url() {
     let database = Postgres::start();
     let mut cluster = Cluster::prepare_journaled(&database.url(), 3, &SHORT_TIMEOUTS);
-    let (inner, member) = (free_address(), &mut cluster.members[0]);
+    let inner = free_address();
+    let member = &mut cluster.members[0];
     member.add_flag(format!("--listen-peer-urls=http://{inner}"));
     let outer = member.peer_url.trim_start_matches("http://").to_owned();
     let relay = Relay::gateway_at(&outer, Server::under_test(), &[inner], &[]);
@@ -64,11 +65,12 @@ fn pg_env_vars_and_pgpass_work_as_in_psql_and_an_existing_cluster_is_found() {
     }
     let url = format!("postgres://{}", database.address());
     let mut cluster = Cluster::prepare_journaled(&url, 1, &SHORT_TIMEOUTS);
-    let (home, file) =
-        (format!("HOME={}", cluster.path().display()), cluster.path().join(".pgpass"));
+    let home = format!("HOME={}", cluster.path().display());
+    let file = cluster.path().join(".pgpass");
     fs::write(&file, format!("*:*:*:{USER}:{PASSWORD}\r\n")).expect("the folder is writable");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("it exists");
-    let (member, user) = (&mut cluster.members[0], format!("PGUSER={USER}"));
+    let member = &mut cluster.members[0];
+    let user = format!("PGUSER={USER}");
     member.set_launcher(&["env", &home, &user, "PGSSLMODE=require"]);
     member.fail_to_start(&["refuses this member"]);
     member.set_launcher(&["env", &home, &user]);

@@ -120,7 +120,8 @@ fn followers_report_a_database_that_has_space_only_for_new_terms() {
 
 impl Watcher {
     fn connect(member: &Member) -> Self {
-        let (key, range_end) = (STANDARD.encode("a"), STANDARD.encode("z"));
+        let key = STANDARD.encode("a");
+        let range_end = STANDARD.encode("z");
         let create = json!({ "key": key, "range_end": range_end, "start_revision": 1 });
         let body = json!({ "create_request": create }).to_string();
         let mut stream = connect(&member.client_url);

@@ -19,7 +19,8 @@ fn clusters_in_one_database_are_isolated_and_reject_foreign_data_directories() {
     let [mut one, mut other] = ["--journal-cluster=team", ODD_NAME].map(|name| {
         Cluster::start_journaled(&database.url(), 1, &[&SHORT_TIMEOUTS[..], &[name]].concat())
     });
-    let (one, other) = (&mut one.members[0], &mut other.members[0]);
+    let one = &mut one.members[0];
+    let other = &mut other.members[0];
     put(one, "of-one");
     put(other, "of-the-other");
     other.kill();

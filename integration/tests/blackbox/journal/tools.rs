@@ -13,7 +13,8 @@ fn an_etcd_snapshot_moves_into_a_journal_and_back() {
     let etcd = Server::at(Tools::installed().etcd_3_7());
     retry_if_flaky(|| {
         let source = Cluster::start_server(&etcd, 1, &[]);
-        let (ctl, file) = (source.etcdctl("3.7"), source.path().join("in.db"));
+        let ctl = source.etcdctl("3.7");
+        let file = source.path().join("in.db");
         let lease = ctl.json(&["lease", "grant", "600"])["ID"].as_i64().expect("a lease has an id");
         let lease = format!("{lease:x}");
         run_all(&ctl, &format!("put a 1; put a 2; put b 1 --lease={lease}; del a; user add ann:a"));
@@ -50,7 +51,8 @@ fn a_backup_is_restored_as_another_cluster_in_the_same_database() {
     retry_if_flaky(|| {
         let database = Postgres::start();
         let mut cluster = Cluster::start_journaled(&database.url(), 1, &[]);
-        let (ctl, file) = (cluster.own_etcdctl(), cluster.path().join("restored.db"));
+        let ctl = cluster.own_etcdctl();
+        let file = cluster.path().join("restored.db");
         let target = cluster.path().join("backups").display().to_string();
         run_all(&ctl, "put a 1; put b 1");
         assert_eq!(ctl.json(&["backup", "save", &target])["kind"], "first");
@@ -91,7 +93,8 @@ fn doctor_the_console_and_the_metrics_show_a_healthy_journal() {
     // A follower queries the journal only if it misses messages from the leader.
     eventually(WAIT_MAX, "writes without calls of the follower", || {
         let leader = cluster.leader();
-        let (follower, leader) = (&cluster.members[1 - leader], &cluster.members[leader]);
+        let follower = &cluster.members[1 - leader];
+        let leader = &cluster.members[leader];
         let counts = || {
             let appends =
                 metric(leader, "etcdd_journal_calls_total{call=\"append\",outcome=\"done\"}");

@@ -172,7 +172,8 @@ impl LifecycleRun {
 
     fn change_members(&mut self) {
         let etcdctl = self.start_step();
-        let [first, second] = [free_address(), free_address()];
+        let first = free_address();
+        let second = free_address();
         let urls = [&first, &second].map(|address| format!("--peer-urls=http://{address}"));
         let add = ["-w=json", "member", "add", "m2", "--learner", &urls[0]];
         let added = eventually(WAIT_MAX, "member add", || etcdctl.try_run(&add));

@@ -21,8 +21,9 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[test]
 fn patroni_and_kubernetes_survive_ca_rotation_reconfiguration_and_machine_changes() {
-    let (directory, mut spare, mut balancer) =
-        (TempDir::new().unwrap(), Machine::new("c"), Machine::new("balancer"));
+    let directory = TempDir::new().unwrap();
+    let mut spare = Machine::new("c");
+    let mut balancer = Machine::new("balancer");
     let address = balancer.change_address().url().replace("https://", "");
     let ([a, mut b, mut c], _) = three_machines(&["--tls-san", &balancer.host]);
     let urls = [a.url(), b.url(), c.url(), b.change_address().url(), spare.url()];
@@ -49,7 +50,8 @@ fn patroni_and_kubernetes_survive_ca_rotation_reconfiguration_and_machine_change
             .as_i64()
             .unwrap()
     };
-    let (elected, database) = (leader_key(), &database);
+    let elected = leader_key();
+    let database = &database;
 
     let count = thread::scope(|scope| {
         let (running, stopped) = mpsc::channel::<()>();
@@ -123,7 +125,8 @@ fn start_haproxy(directory: &Path, address: &str, urls: &[String]) -> Process {
 
 fn start_api_server(directory: &Path, port: u16, address: &str, identity: &TlsClient) -> Process {
     fs::write(directory.join("tokens"), "token,admin,1,system:masters\n").expect("it is writable");
-    let ([ca, certificate, key], host) = (identity.files(), loopback_ip());
+    let [ca, certificate, key] = identity.files();
+    let host = loopback_ip();
     let flags = format!(
         "--etcd-servers=https://{address} --etcd-cafile={ca} --etcd-certfile={certificate} \
          --etcd-keyfile={key} --bind-address={host} --advertise-address={host} \

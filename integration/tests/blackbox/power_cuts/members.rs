@@ -30,7 +30,8 @@ pub(super) fn first_start_with(disk: &Disk, flags: &[&str]) -> ScenarioResult {
 pub(super) fn flush_merge_and_trim(disk: &Disk) -> ScenarioResult {
     let mut site = RecordedCluster::new(disk, 1, &SHORT_LOG);
     site.member().start();
-    let (mut client, megabyte) = (site.member().client(), "x".repeat(1_000_000));
+    let mut client = site.member().client();
+    let megabyte = "x".repeat(1_000_000);
     let mut put_megabyte = || eventually(WAIT_MAX, "a put", || client.put("large", &megabyte));
     let member = site.member().data_dir.join("member");
     let segment = member.join(FIRST_SEGMENT);

@@ -68,7 +68,8 @@ impl<'a> RecordedCluster<'a> {
         mut check: impl FnMut(&mut Self, &Cut<'_>) -> CheckResult,
     ) -> ScenarioResult {
         self.kill();
-        let (mut images, mut count) = (self.disk.images(), 0);
+        let mut images = self.disk.images();
+        let mut count = 0;
         for other in &self.cluster.members[1..] {
             let is_theirs = |path| self.disk.path().join(path).starts_with(&other.data_dir);
             images.retain(|image| !image.syncing.clone().is_some_and(is_theirs));

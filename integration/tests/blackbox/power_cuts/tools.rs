@@ -38,7 +38,8 @@ pub(super) fn convert_to_etcdd(disk: &Disk) -> ScenarioResult {
 
 pub(super) fn restore(disk: &Disk) -> ScenarioResult {
     let mut site = with_keys(disk);
-    let (file, listing) = (site.cluster.path().join("saved.db"), site.cluster.initial_cluster());
+    let file = site.cluster.path().join("saved.db");
+    let listing = site.cluster.initial_cluster();
     site.cluster.own_etcdctl().with_long_timeout().run(&["snapshot", "save", path_str(&file)]);
     site.member().kill();
     site.member().data_dir = disk.path().join("new/parent/restored");
@@ -51,8 +52,10 @@ pub(super) fn restore(disk: &Disk) -> ScenarioResult {
 pub(super) fn back_up(disk: &Disk) -> ScenarioResult {
     // This member is on another disk, and keeps running.
     let source = Cluster::start(1);
-    let (etcdctl, target) = (source.own_etcdctl().with_long_timeout(), disk.path().join("backups"));
-    let (mut site, mut saved) = (RecordedCluster::new(disk, 1, &[]), Vec::new());
+    let etcdctl = source.own_etcdctl().with_long_timeout();
+    let target = disk.path().join("backups");
+    let mut site = RecordedCluster::new(disk, 1, &[]);
+    let mut saved = Vec::new();
     let save = |flags: &[&str]| {
         eventually(WAIT_MAX, "a put", || source.client().put("key", "value"));
         etcdctl.try_run(&[&["backup", "save", path_str(&target)], flags].concat())
@@ -76,7 +79,8 @@ pub(super) fn back_up(disk: &Disk) -> ScenarioResult {
 /// Saves a snapshot of a running member with `etcdctl`, and then overwrites that file with a
 /// snapshot of the data directory from `etcdutl`.
 pub(super) fn save_snapshots(disk: &Disk) -> ScenarioResult {
-    let (mut site, file) = (with_keys(disk), disk.path().join("saved.db"));
+    let mut site = with_keys(disk);
+    let file = disk.path().join("saved.db");
     let mut save = etcdutl("snapshot save --data-dir", &site.member().data_dir);
     site.start_recording();
     site.cluster.own_etcdctl().with_long_timeout().run(&["snapshot", "save", path_str(&file)]);
@@ -99,7 +103,8 @@ pub(super) fn save_snapshots(disk: &Disk) -> ScenarioResult {
 }
 
 fn convert(disk: &Disk, format: &str, server: &Server) -> ScenarioResult {
-    let (mut site, output) = (with_keys(disk), disk.path().join("new/parent/converted"));
+    let mut site = with_keys(disk);
+    let output = disk.path().join("new/parent/converted");
     site.member().kill();
     let mut command = etcdutl("convert --data-dir", &site.member().data_dir);
     command.args(["--to", format, "--output-dir"]).arg(&output);
@@ -141,12 +146,13 @@ fn is_finished(site: &mut RecordedCluster<'_>, cut: &Cut<'_>) -> Result<bool, St
 /// Checks that each listed backup can be restored, and that the newest has at least the number
 /// `newest_min`.
 fn check_backups(etcdctl: &Etcdctl, target: &Path, newest_min: u64) -> CheckResult {
-    let (directory, mut newest) = (TempDir::new().expect("there is room"), 0);
+    let directory = TempDir::new().expect("there is room");
+    let mut newest = 0;
     for line in etcdctl.try_run(&["backup", "list", path_str(target), "-wjson"])?.lines() {
         let backup: Value = serde_json::from_str(line).expect("each line is JSON");
         newest = backup["number"].as_u64().expect("a backup has a number");
-        let (file, number) =
-            (directory.path().join(newest.to_string()), format!("--number={newest}"));
+        let file = directory.path().join(newest.to_string());
+        let number = format!("--number={newest}");
         etcdctl.try_run(&["backup", "restore", path_str(target), path_str(&file), &number])?;
     }
     (newest >= newest_min).then_some(()).ok_or_else(|| format!("backup {newest_min} is lost"))

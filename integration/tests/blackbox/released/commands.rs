@@ -31,7 +31,8 @@ fn released_commands_keep_their_output_and_exit_codes() {
         // The leader raises the command level shortly after the start.
         let etcdctl = cluster.own_etcdctl();
         eventually(WAIT_MAX, "the level", || etcdctl.try_run(&["quota", "set", "x", "--keys=1"]));
-        let (directory, url) = (cluster.path().to_owned(), cluster.members[0].client_url.clone());
+        let directory = cluster.path().to_owned();
+        let url = cluster.members[0].client_url.clone();
         replay("commands", |line| {
             if line == "stop the member" {
                 cluster.terminate(0);
@@ -61,7 +62,8 @@ fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
             _ => steps.push((line, Vec::new())),
         }
     }
-    let (mut recorded, mut changes) = (String::new(), String::new());
+    let mut recorded = String::new();
+    let mut changes = String::new();
     for (line, expected) in &steps {
         let printed = run(line);
         let is_unchanged = match line.starts_with(['+', '{']) {

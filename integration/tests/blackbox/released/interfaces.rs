@@ -90,7 +90,8 @@ fn released_grpc_methods_are_served() {
     let mut is_served = |path: &'static str| {
         let response = runtime.block_on(async {
             grpc.ready().await.expect("the connection is open");
-            let (request, path) = (Request::new(stream::empty()), path.parse().expect("a path"));
+            let request = Request::new(stream::empty());
+            let path = path.parse().expect("a path");
             grpc.streaming(request, path, ProstCodec::<(), ()>::default()).await
         });
         !response.is_err_and(|status| status.code() == Code::Unimplemented)

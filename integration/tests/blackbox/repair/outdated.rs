@@ -31,7 +31,8 @@ fn check_repaired(member: &mut Member, expected: &str) {
 #[test]
 fn a_wiped_member_exits_or_is_repaired() {
     let mut cluster = Cluster::start(3);
-    let (id, member) = (cluster.member_id(0), &mut cluster.members[0]);
+    let id = cluster.member_id(0);
+    let member = &mut cluster.members[0];
     write(member, "1");
     member.terminate();
     member.wipe();
@@ -67,7 +68,8 @@ fn a_member_with_an_old_copy_exits_or_is_repaired_with_raftrs() {
 
 fn start_from_an_old_copy(consensus: &str) {
     let mut cluster = Cluster::start_with(3, &[consensus, LONG_ELECTION_TIMEOUT]);
-    let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
+    let copy = cluster.path().join("copy");
+    let leader = cluster.leader();
     let member = &mut cluster.members[(leader + 1) % 3];
     let revert_to_old_copy = |member: &mut Member, value| {
         member.terminate();
@@ -94,11 +96,13 @@ fn start_from_an_old_copy(consensus: &str) {
 #[test]
 fn a_restored_member_is_not_repaired_from_the_old_cluster() {
     let mut cluster = Cluster::start_with(3, &[LONG_ELECTION_TIMEOUT, "--auto-repair"]);
-    let (file, leader) = (cluster.path().join("saved.db"), cluster.leader());
+    let file = cluster.path().join("saved.db");
+    let leader = cluster.leader();
     write(&cluster.members[leader], "saved");
     let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[leader..=leader]);
     etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
-    let (etcdutl, listing) = (Server::under_test().sibling("etcdutl"), cluster.initial_cluster());
+    let etcdutl = Server::under_test().sibling("etcdutl");
+    let listing = cluster.initial_cluster();
     let restore = |member: &mut Member| {
         member.kill();
         member.wipe();

@@ -156,7 +156,8 @@ impl RunbookCluster {
     fn add(&mut self, at: usize) {
         self.discard_data(at);
         let member = &self.cluster.members[at];
-        let (name, url) = (member.name.clone(), format!("--peer-urls={}", member.peer_url));
+        let name = member.name.clone();
+        let url = format!("--peer-urls={}", member.peer_url);
         let add = || self.etcdctl(0).try_run(&["member", "add", &name, &url, "--learner"]);
         let output = eventually(WAIT_MAX, "member add", add);
         let listing = output.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="));
@@ -182,7 +183,8 @@ impl RunbookCluster {
 
     /// Writes more data than fits into one of etcdd's WAL segments.
     fn fill(&mut self, at: usize) {
-        let (mut client, value) = (self.member(at).client(), "x".repeat(500_000));
+        let mut client = self.member(at).client();
+        let value = "x".repeat(500_000);
         (0..24).for_each(|_| _ = eventually(WAIT_MAX, "a put", || client.put("filler", &value)));
     }
 
@@ -210,7 +212,8 @@ impl RunbookCluster {
     /// Runs a verb that copies the member's data directory to or from its backup copy.
     fn copy(&mut self, at: usize, verb: &str) {
         let data = self.member(at).data_dir.clone();
-        let (second, is_running) = (data.with_extension("copy"), self.member(at).is_running());
+        let second = data.with_extension("copy");
+        let is_running = self.member(at).is_running();
         let copy = |tool: &str, from: &Path, to: &Path| {
             fs::create_dir_all(to).expect("the directory is created");
             let status = Command::new(tool).arg("-a").arg(from.join(".")).arg(to).status();

@@ -191,7 +191,8 @@ fn responses_to_generated_scripts_match_etcd() {
     let pair = ServerPair::start();
     for seed in 0..scripts {
         println!("script {seed}");
-        let (mut random, mut index) = (Rng::with_seed(seed), 3);
+        let mut random = Rng::with_seed(seed);
+        let mut index = 3;
         for _ in 0..REQUESTS_PER_SCRIPT {
             let line = request(&mut random, index);
             let response = pair.compare(&line);

@@ -53,7 +53,8 @@ fn etcd_gets_its_v2_keys_and_indexes_in_a_snapshot_from_etcdd() {
     // Each member derives the name of this key from its own v2 index.
     receiver.send_until_ok("POST /keys/queue value=second");
     eventually(WAIT_MAX, "equal keys and indexes", || {
-        let (expected, found) = (read_store(&reference)?, read_store(&receiver)?);
+        let expected = read_store(&reference)?;
+        let found = read_store(&receiver)?;
         if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
     });
     assert_eq!(receiver.send_until_ok("GET /keys/swapped")["node"]["value"], "2");

@@ -77,7 +77,8 @@ impl Generator {
     pub(super) fn create_accounts(&mut self) {
         let password = PASSWORDS[0];
         for name in USERS {
-            let (name, password) = (name.to_owned(), password.to_owned());
+            let name = name.to_owned();
+            let password = password.to_owned();
             let request = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
             self.plan("Auth.UserAdd", &request);
         }
@@ -86,16 +87,19 @@ impl Generator {
         }
         // Without these grants, most of the first requests would be denied.
         for (role, (key, range_end)) in ROLES.into_iter().zip(PERMISSION_RANGES).take(3) {
-            let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
+            let key = Self::bytes(key);
+            let range_end = Self::bytes(range_end);
             let perm = Some(Permission { perm_type: READWRITE, key, range_end });
             let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
             self.plan("Auth.RoleGrantPermission", &request);
         }
         for (user, role) in USERS.into_iter().skip(1).zip(ROLES) {
-            let (user, role) = (user.to_owned(), role.to_owned());
+            let user = user.to_owned();
+            let role = role.to_owned();
             self.plan("Auth.UserGrantRole", &AuthUserGrantRoleRequest { user, role });
         }
-        let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
+        let user = ROOT.to_owned();
+        let role = ROOT.to_owned();
         self.plan("Auth.UserGrantRole", &AuthUserGrantRoleRequest { user, role });
         self.plan("Auth.AuthEnable", &AuthEnableRequest::default());
         let passwords = USERS.map(|user| (user.to_owned(), password.to_owned())).into();
@@ -180,7 +184,8 @@ impl Generator {
         // A grant replaces the type of an existing permission.
         self.cancel_all_watchers();
         let (key, range_end) = self.pick(&PERMISSION_RANGES);
-        let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
+        let key = Self::bytes(key);
+        let range_end = Self::bytes(range_end);
         let perm = Permission { perm_type: self.rng.i32(0..3), key, range_end };
         let perm = (!self.one_in(30)).then_some(perm);
         let request = AuthRoleGrantPermissionRequest { name: self.some_role(), perm };
@@ -190,7 +195,8 @@ impl Generator {
     fn revoke_permission(&mut self) {
         self.cancel_all_watchers();
         let (key, range_end) = self.pick(&PERMISSION_RANGES);
-        let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
+        let key = Self::bytes(key);
+        let range_end = Self::bytes(range_end);
         let role = self.some_role();
         let request = AuthRoleRevokePermissionRequest { role, key, range_end };
         self.administer("Auth.RoleRevokePermission", &request);
@@ -219,7 +225,8 @@ impl Generator {
 
     fn change_users(&mut self) {
         self.cancel_all_watchers();
-        let (name, password) = (self.some_user(), self.pick(&PASSWORDS).to_owned());
+        let name = self.some_user();
+        let password = self.pick(&PASSWORDS).to_owned();
         match self.rng.u8(0..8) {
             0 | 1 => self.administer("Auth.UserDelete", &AuthUserDeleteRequest { name }),
             2..5 => {

@@ -114,7 +114,8 @@ impl Generator {
 
     /// Reads all keys, and the hashes of several revisions.
     pub(super) fn read_all_keys(&mut self) {
-        let (key, range_end) = (Self::bytes(b"\0"), Self::bytes(b"\0"));
+        let key = Self::bytes(b"\0");
+        let range_end = Self::bytes(b"\0");
         self.plan("KV.Range", &RangeRequest { key, range_end, ..RangeRequest::default() });
         let revisions = (self.compact_revision.max(1)..=self.revision).rev();
         for revision in revisions.step_by(7).take(10) {
@@ -125,7 +126,8 @@ impl Generator {
 
     /// Generates a put that is always valid.
     pub(super) fn simple_put(&mut self) -> PutRequest {
-        let (key, value) = (self.some_key(), self.some_value());
+        let key = self.some_key();
+        let value = self.some_value();
         PutRequest { key, value, ..PutRequest::default() }
     }
 

@@ -40,7 +40,8 @@ impl Generator {
                 self.plan("Lease.LeaseRevoke", &LeaseRevokeRequest { id });
             }
             3 => {
-                let (id, ttl) = (8, TTL_MAX);
+                let id = 8;
+                let ttl = TTL_MAX;
                 self.plan("Lease.LeaseGrant", &LeaseGrantRequest { id, ttl });
                 self.plan("Lease.LeaseTimeToLive", &LeaseTimeToLiveRequest { id, keys: false });
                 self.plan("Lease.LeaseRevoke", &LeaseRevokeRequest { id });

@@ -28,7 +28,8 @@ impl Generator {
                 self.plan("Cluster.MemberList", &MemberListRequest { linearizable });
             }
             1 => {
-                let (peer_urls, is_learner) = (self.bad_urls(), self.rng.bool());
+                let peer_urls = self.bad_urls();
+                let is_learner = self.rng.bool();
                 self.plan("Cluster.MemberAdd", &MemberAddRequest { peer_urls, is_learner });
             }
             2 => self.plan("Cluster.MemberRemove", &MemberRemoveRequest { id }),
@@ -46,7 +47,8 @@ impl Generator {
                 // `Generator::alarm` covers NOSPACE and CORRUPT. This covers NONE and an unknown
                 // type.
                 let unknown_type = if self.targets == TargetServers::Newest { 3 } else { 0 };
-                let (action, alarm) = (self.rng.i32(0..3), self.pick(&[0, unknown_type]));
+                let action = self.rng.i32(0..3);
+                let alarm = self.pick(&[0, unknown_type]);
                 self.plan("Maintenance.Alarm", &AlarmRequest { action, alarm, member_id: 0 });
             }
             _ => self.plan("Maintenance.Status", &StatusRequest::default()),

@@ -97,8 +97,10 @@ pub(super) fn steps(callers: &[&str]) -> Vec<Step> {
 }
 
 fn requests(key: &'static [u8], range_end: &'static [u8]) -> Vec<Step> {
-    let (key, range_end) = (Bytes::from_static(key), Bytes::from_static(range_end));
-    let (k, end) = (|| key.clone(), || range_end.clone());
+    let key = Bytes::from_static(key);
+    let range_end = Bytes::from_static(range_end);
+    let k = || key.clone();
+    let end = || range_end.clone();
     let range = RangeRequest { key: k(), range_end: end(), ..RangeRequest::default() };
     let compare = Compare { key: k(), range_end: end(), ..Compare::default() };
     let compare = TxnRequest { compare: vec![compare], ..TxnRequest::default() };

@@ -91,7 +91,8 @@ fn the_statefulset_has_the_spec_of_the_last_release() {
 #[test]
 fn hardening_and_name_overrides_are_opt_in() {
     let secure = format!("arbitraryUid=true,nameOverride=two --values={CHART}/values-secure.yaml");
-    let (with, without) = (render(&secure).unwrap(), render("replicas=3").unwrap());
+    let with = render(&secure).unwrap();
+    let without = render("replicas=3").unwrap();
     for text in [
         "kind: NetworkPolicy",
         "secretName: etcd-two-peer-tls",

@@ -34,7 +34,7 @@ fn functions_are_limited() {
     assert_eq!(check_functions(&source(&function(FUNCTION_LINES_MAX)), &[]), []);
     let long = function(FUNCTION_LINES_MAX + 1);
     let violations = check_functions(&source(&long), &[]);
-    assert_eq!(violations, [Violation::new("a.rs:1", "`a` has 71 lines, more than 70")]);
+    assert_eq!(violations, [Violation::new("a.rs:1", "`a` has 101 lines, more than 100")]);
     assert_eq!(check_functions(&source(&long), &[("a.rs::a", "a reason")]), []);
     for (open, close) in [("impl A {", "}"), ("trait A {", "}"), ("mod b { mod c {", "} }")] {
         let violations = check_functions(&source(&format!("{open}\n{long}\n{close}")), &[]);

@@ -137,8 +137,9 @@ impl LibraryImpact {
 
 impl fmt::Display for LibraryImpact {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (early_errors, late_errors, caught_up_at) =
-            (self.early_errors.len(), self.late_errors.len(), self.caught_up_at);
+        let early_errors = self.early_errors.len();
+        let late_errors = self.late_errors.len();
+        let caught_up_at = self.caught_up_at;
         write!(
             f,
             "{early_errors} early and {late_errors} late errors; watchers behind until \

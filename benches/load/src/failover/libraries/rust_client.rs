@@ -36,7 +36,8 @@ impl CallRecorder {
             tokio::spawn(self.clone().watch(own, number));
             endpoints.rotate_left(1);
         }
-        let (calls, mut ticks) = (self.clone(), interval(Duration::from_secs(1) / PER_SECOND));
+        let calls = self.clone();
+        let mut ticks = interval(Duration::from_secs(1) / PER_SECOND);
         tokio::spawn(async move {
             for step in (0..4).cycle() {
                 ticks.tick().await;
@@ -90,8 +91,8 @@ impl CallRecorder {
     }
 
     fn record(&self, watcher: Option<usize>, started_at: Duration, error: Option<Error>) {
-        let (latency, error) =
-            (now().saturating_sub(started_at), error.map(|error| error.to_string()));
+        let latency = now().saturating_sub(started_at);
+        let error = error.map(|error| error.to_string());
         self.0.lock().push(GoCall { watcher, started_at, latency, error });
     }
 }

@@ -20,7 +20,8 @@ fn cell(fault: Fault, pauses_ms: &[u64]) -> FailoverCell {
             ..RoundResult::default()
         }
     };
-    let (rounds, failures) = (pauses_ms.iter().map(round).collect(), Vec::new());
+    let rounds = pauses_ms.iter().map(round).collect();
+    let failures = Vec::new();
     FailoverCell { server: 1, is_candidate: true, members: 3, fault, overlap: 1, rounds, failures }
 }
 

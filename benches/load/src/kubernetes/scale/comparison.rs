@@ -62,7 +62,8 @@ pub(super) fn run_cluster(
         measure_steady_state(runner, "steady", &mut deployment, &traffic)?.baseline_p99_ms;
 
     let followers = deployment.followers();
-    let (stopped, other) = (followers[0], followers[1]);
+    let stopped = followers[0];
+    let other = followers[1];
     deployment.member(stopped).terminate();
     let before = deployment.scrape_metric(other, RECEIVED_BYTES)?;
     sleep(DOWNTIME);
@@ -96,7 +97,8 @@ pub(super) fn run_memory(
             measure_steady_state(runner, &format!("{pods} pods"), &mut deployment, &traffic)?;
         traffic.finish(&mut deployment).map(|()| cost)
     };
-    let (few, all) = (measure(workload.pods / 10)?, measure(workload.pods)?);
+    let few = measure(workload.pods / 10)?;
+    let all = measure(workload.pods)?;
     let ratios = [
         ("compaction", all.compaction_seconds / few.compaction_seconds),
         ("CPU time", all.cpu_seconds / few.cpu_seconds),
@@ -115,12 +117,14 @@ pub(super) fn measure_steady_state(
 ) -> Result<SteadyCost, BenchError> {
     sleep(SETTLE_TIME);
     traffic.take_latencies();
-    let (before, began) = (deployment.usage()?, Instant::now());
+    let before = deployment.usage()?;
+    let began = Instant::now();
     sleep(HALF_PERIOD);
     let baseline = traffic.take_latencies();
     let compaction = traffic.compact(traffic.watched_revision())?;
     sleep(HALF_PERIOD.saturating_sub(compaction));
-    let (after, seconds) = (deployment.usage()?, began.elapsed().as_secs_f64());
+    let after = deployment.usage()?;
+    let seconds = began.elapsed().as_secs_f64();
     let mut all = traffic.take_latencies();
     all.writes.merge(&baseline.writes);
     all.events.merge(&baseline.events);

@@ -69,7 +69,8 @@ impl Deployment {
 
     /// Starts a member, and returns the time until it serves a linearizable read.
     pub(super) fn start_member(&mut self, position: usize) -> Duration {
-        let (member, began) = (self.member(position), Instant::now());
+        let member = self.member(position);
+        let began = Instant::now();
         member.spawn();
         let mut client = member.client();
         eventually(STEP_TIMEOUT, "a linearizable read", || {

@@ -42,7 +42,8 @@ pub(super) fn run_long(
     workload: &Workload,
     duration: Duration,
 ) -> Result<(), BenchError> {
-    let (target, period) = (TempDir::new()?, duration / PERIODS);
+    let target = TempDir::new()?;
+    let period = duration / PERIODS;
     let flags = [
         format!("--backup-target={}", target.path().display()),
         format!("--backup-interval={}s", period.as_secs()),
@@ -52,7 +53,9 @@ pub(super) fn run_long(
     let mut deployment = Deployment::prepare(contender, 3, &flags.each_ref().map(String::as_str))?;
     deployment.secured.cluster.start_all();
     let traffic = Traffic::start(&mut deployment, workload)?;
-    let (began, mut samples, mut compact_to) = (Instant::now(), Vec::new(), None);
+    let began = Instant::now();
+    let mut samples = Vec::new();
+    let mut compact_to = None;
     let mut backups = 0;
     for number in 0..PERIODS {
         for sample in 1..=SAMPLES_PER_PERIOD {
@@ -149,7 +152,8 @@ fn report_backups(
             times.push(entry.metadata()?.modified()?);
         }
     }
-    let (oldest, newest) = (times.iter().min(), times.iter().max());
+    let oldest = times.iter().min();
+    let newest = times.iter().max();
     let span = newest.zip(oldest).and_then(|(newest, oldest)| newest.duration_since(*oldest).ok());
     let span = span.ok_or_else(|| BenchError("the target has no backup".to_owned()))?;
     let metrics = [

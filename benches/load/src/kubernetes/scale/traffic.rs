@@ -124,7 +124,8 @@ impl Traffic {
         let resources = resources.map(|(prefix, objects, values)| {
             let ledger = Mutex::new(ObjectLedger::new(Vec::new(), 0));
             let (channels, write_channel) = Default::default();
-            let (origin, shared) = (Instant::now(), Arc::clone(&shared));
+            let origin = Instant::now();
+            let shared = Arc::clone(&shared);
             let resource = ResourceLoad {
                 prefix,
                 objects,
@@ -183,7 +184,8 @@ impl Traffic {
 
     /// Runs a physical compaction, and returns its duration.
     pub(super) fn compact(&self, revision: i64) -> Result<Duration, BenchError> {
-        let (began, request) = (Instant::now(), CompactionRequest { revision, physical: true });
+        let began = Instant::now();
+        let request = CompactionRequest { revision, physical: true };
         self.runtime.block_on(self.resources[0].client().compact(request)).map_err(bench_error)?;
         Ok(began.elapsed())
     }
@@ -236,8 +238,8 @@ impl ResourceLoad {
         let requests = stream::iter((0..self.objects).step_by(puts)).map(async |first| {
             let objects = first..self.objects.min(first + puts);
             let success = objects.clone().map(|object| {
-                let (key, value) =
-                    (self.key(object), self.values.with_timestamp(object, Duration::ZERO));
+                let key = self.key(object);
+                let value = self.values.with_timestamp(object, Duration::ZERO);
                 let put = PutRequest { key, value, ..PutRequest::default() };
                 RequestOp { request: Some(Request::RequestPut(put)) }
             });
@@ -275,8 +277,8 @@ impl ResourceLoad {
     }
 
     async fn update(&self, object: usize, mut compared: i64, due: Instant) {
-        let (key, value) =
-            (self.key(object), self.values.with_timestamp(object, due - self.origin));
+        let key = self.key(object);
+        let value = self.values.with_timestamp(object, due - self.origin);
         let position = self.write_channel.load(Relaxed);
         let revision = loop {
             let request = write_if_unchanged(&key, compared, Some(value.clone()), 0);
@@ -329,7 +331,8 @@ impl ResourceLoad {
                 self.record_violation(Err(format!("watcher {watcher} was canceled: {response:?}")));
             }
             for event in response.events {
-                let (stored, previous) = (event.kv.unwrap_or_default(), event.prev_kv.as_ref());
+                let stored = event.kv.unwrap_or_default();
+                let previous = event.prev_kv.as_ref();
                 let Some((object, due)) = key_number(&stored.key).zip(timestamp_of(&stored.value))
                 else {
                     self.record_violation(Err(format!(
@@ -351,9 +354,11 @@ impl ResourceLoad {
 
     /// Checks that the store has the last acknowledged write of every object.
     async fn check_store(&self) -> Result<(), BenchError> {
-        let (key, range_end) = (self.prefix.into(), prefix_end(self.prefix).into());
+        let key = self.prefix.into();
+        let range_end = prefix_end(self.prefix).into();
         let mut page = RangeRequest { key, range_end, ..RangeRequest::default() };
-        (page.keys_only, page.limit) = (true, PAGE_KEYS);
+        page.keys_only = true;
+        page.limit = PAGE_KEYS;
         let mut found = 0;
         loop {
             let keys =

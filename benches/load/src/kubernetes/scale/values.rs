@@ -50,7 +50,8 @@ impl Values {
         let store = MtlsCluster::start(contender)?;
         let flags = ["--disable-admission-plugins=ServiceAccount"];
         let (_process, api) = ApiEndpoint::start(&store, &flags);
-        let (mut client, mut rng) = (api.connect()?, Rng::with_seed(1));
+        let mut client = api.connect()?;
+        let mut rng = Rng::with_seed(1);
         for _ in 0..SAMPLES {
             let name = format!("checkout-{}-{}", hex(&mut rng, 10), hex(&mut rng, 5));
             let path = format!("{PODS_PATH}?fieldManager=kube-controller-manager");
@@ -60,7 +61,8 @@ impl Values {
             let path = format!("{PODS_PATH}/{name}/status?fieldManager=kubelet");
             client.send("PUT", &path, pod.to_string())?;
         }
-        let (key, range_end) = (PODS_PREFIX.into(), prefix_end(PODS_PREFIX).into());
+        let key = PODS_PREFIX.into();
+        let range_end = prefix_end(PODS_PREFIX).into();
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let response = store.cluster.client().send(RANGE, &request.encode_to_vec())?;
         let stored = RangeResponse::decode(&response[..]).map_err(bench_error)?.kvs;

@@ -91,7 +91,8 @@ impl LogFile {
             let offset = position % self.len;
             let (chunk, rest) = bytes.split_at(bytes.len().min(self.len - offset));
             self.file.write_all_at(chunk, offset as u64)?;
-            (position, bytes) = (position + chunk.len(), rest);
+            position += chunk.len();
+            bytes = rest;
         }
         self.file.sync_data()?;
         self.synced = position;
@@ -119,7 +120,9 @@ impl FloorMember {
         followers: usize,
         threads: &ThreadGroup,
     ) -> io::Result<Self> {
-        let (mut logs, mut forward_acks, mut readers) = (Vec::new(), Vec::new(), Vec::new());
+        let mut logs = Vec::new();
+        let mut forward_acks = Vec::new();
+        let mut readers = Vec::new();
         let mut gets = None;
         for _ in 0..followers {
             let [log, forwarded, incoming_pings, outgoing_pings] =
@@ -325,7 +328,8 @@ impl PeerChannel {
         pipelining: Pipelining,
         threads: &ThreadGroup,
     ) -> io::Result<Arc<Self>> {
-        let (queue, writer) = (Mutex::default(), Mutex::new((stream.try_clone()?, Vec::new())));
+        let queue = Mutex::default();
+        let writer = Mutex::new((stream.try_clone()?, Vec::new()));
         let channel = Arc::new(Self { queue, writer, pipelining, threads: threads.clone() });
         let own = Arc::clone(&channel);
         threads.spawn("done", move || {
@@ -392,7 +396,8 @@ fn read_batches(
     mut handle: impl FnMut(&[u8], usize) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(READ_BYTES_MAX, stream);
-    let (mut bytes, mut position) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut position = 0;
     loop {
         let end = bytes.len() + read_number(&mut reader)?;
         while bytes.len() < end {

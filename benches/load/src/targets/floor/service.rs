@@ -94,7 +94,8 @@ struct Methods {
 impl Methods {
     fn new(replica: FloorMember) -> Self {
         let header = || {
-            let (cluster_id, member_id) = (u64::MAX, u64::MAX);
+            let cluster_id = u64::MAX;
+            let member_id = u64::MAX;
             Some(ResponseHeader { cluster_id, member_id, revision: 1, raft_term: 1 })
         };
         let put = || PutResponse { header: header(), ..PutResponse::default() };
@@ -136,7 +137,8 @@ impl Methods {
 /// Reads a request body. Returns `None` if it is incomplete or empty. Most requests have a single
 /// frame, which is not copied.
 async fn read<B: Body<Data = Bytes, Error: Send> + Send>(body: B) -> Option<Bytes> {
-    let (mut body, mut bytes) = (pin!(body), Bytes::new());
+    let mut body = pin!(body);
+    let mut bytes = Bytes::new();
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
         let data = frame.ok()?.into_data().unwrap_or_default();
         if bytes.is_empty() {

@@ -30,7 +30,8 @@ fn received(encoder: &mut Encoder, server: &mut Decoder, path: &'static str) -> 
 
 #[test]
 fn indices_stay_correct_as_the_dynamic_table_grows() {
-    let (mut encoder, mut server) = (Encoder::new("host".to_owned()), Decoder::default());
+    let mut encoder = Encoder::new("host".to_owned());
+    let mut server = Decoder::default();
     for path in ["/a", "/b", "/a", "/c", "/b"] {
         let expected = format!("POST http host {path} application/grpc etcdd-load trailers");
         assert_eq!(received(&mut encoder, &mut server, path).0, expected);
@@ -39,7 +40,8 @@ fn indices_stay_correct_as_the_dynamic_table_grows() {
 
 #[test]
 fn a_token_is_sent_once_and_then_replaced_by_its_index() {
-    let (mut encoder, mut server) = (Encoder::new("host".to_owned()), Decoder::default());
+    let mut encoder = Encoder::new("host".to_owned());
+    let mut server = Decoder::default();
     let (others, _) = received(&mut encoder, &mut server, "/a");
     for token in ["xyzzy.12", "plugh.345"] {
         encoder.set_token(AuthToken(token.to_owned()));

@@ -53,8 +53,10 @@ const COLUMNS: [&str; 9] = [
 pub(crate) fn diff(call: &CommandCall) -> Result<(), CliFailure> {
     let prefix = prefix(call, "diff")?;
     let [from, to] = ["from-rev", "to-rev"].map(|flag| int_flag(call, flag, 0..=i64::MAX));
-    let (from, to) = (from?, to?);
-    let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
+    let from = from?;
+    let to = to?;
+    let from_time = TimeFlag::read(call, "from-")?;
+    let to_time = TimeFlag::read(call, "to-")?;
     let new_offline = OfflineSource::from_flags(&call.flags, "to-")?;
     let both_are_current = (from, to) == (0, 0) && from_time.or(to_time).is_none();
     if both_are_current && new_offline.is_none() && !call.flags.is_set("to-endpoints") {
@@ -84,7 +86,8 @@ pub(crate) fn diff(call: &CommandCall) -> Result<(), CliFailure> {
     let mut options = DiffOptions::default();
     options.ignores_leases = call.flags.bool("ignore-leases");
     options.is_one_cluster = *old_side == new_side && new_side.offline.is_none();
-    let (mut changes, mut has_differences) = (Diff::new(&from, &to, &prefix, options), false);
+    let mut changes = Diff::new(&from, &to, &prefix, options);
+    let mut has_differences = false;
     while let Some(change) = read(call, changes.next())? {
         has_differences = true;
         print_change(call, &mut printer, &change)?;
@@ -135,7 +138,8 @@ fn print_change(
     printer: &mut RowPrinter<9>,
     change: &KeyDiff,
 ) -> Result<(), CliFailure> {
-    let (key, sides) = (&change.key[..], [change.old.as_ref(), change.new.as_ref()]);
+    let key = &change.key[..];
+    let sides = [change.old.as_ref(), change.new.as_ref()];
     let (sign, change) = match sides {
         [None, _] => ('+', "added"),
         [_, None] => ('-', "removed"),
@@ -161,7 +165,8 @@ fn print_change(
     let [object, old_lease, new_lease] = [&object, &leases[0], &leases[1]]
         .map(|text| text.as_deref().map_or(Cell::Absent, Cell::Text));
     let [old, new] = values.map(|side| side.map_or(Cell::Absent, |side| Cell::Bytes(&side.value)));
-    let (change, key) = (Cell::Text(change), Cell::Bytes(key));
+    let change = Cell::Text(change);
+    let key = Cell::Bytes(key);
     printer
         .row(&simple, [change, key, object, old_bytes, new_bytes, old_lease, new_lease, old, new])
 }

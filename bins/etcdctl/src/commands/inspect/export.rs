@@ -25,7 +25,8 @@ pub(crate) static FLAGS: [Flag; 3] = [
 const BUFFER_BYTES: usize = 64 << 10;
 
 pub(crate) fn export(call: &CommandCall) -> Result<(), CliFailure> {
-    let (prefix, revision) = (prefix(call, "export")?, int_flag(call, "rev", 0..=i64::MAX)?);
+    let prefix = prefix(call, "export")?;
+    let revision = int_flag(call, "rev", 0..=i64::MAX)?;
     if !matches!(call.settings()?.format, OutputFormat::Simple | OutputFormat::Json) {
         return Err(CliFailure::bad_feature("export writes only JSON lines"));
     }
@@ -36,8 +37,9 @@ pub(crate) fn export(call: &CommandCall) -> Result<(), CliFailure> {
         None => write_stdout(lines.as_bytes()),
     };
     let view = open_view(call, &prefix, revision, TimeFlag::read(call, "")?)?;
-    let (mut records, mut lines, mut key_count) =
-        (Export::new(&view, &prefix), String::new(), 0_u64);
+    let mut records = Export::new(&view, &prefix);
+    let mut lines = String::new();
+    let mut key_count = 0_u64;
     call.block_on(async {
         while let Some(record) = records.next().await.map_err(read_failure)? {
             lines += &record.to_line();

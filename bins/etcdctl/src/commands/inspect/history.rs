@@ -53,10 +53,12 @@ struct HistoryPrinter {
 fn history(call: &CommandCall) -> Result<(), CliFailure> {
     let [key] = call.exact_arguments("history expects one argument <key>")?;
     let scope = if call.flags.bool("prefix") { KeyScope::Prefix } else { KeyScope::Exact };
-    let (from, to) =
-        (int_flag(call, "from-rev", 0..=i64::MAX)?, int_flag(call, "to-rev", 0..=i64::MAX)?);
-    let (from_time, to_time) = (TimeFlag::read(call, "from-")?, TimeFlag::read(call, "to-")?);
-    let (key, rows) = (Bytes::from(key.clone()), RowPrinter::new(call, COLUMNS)?);
+    let from = int_flag(call, "from-rev", 0..=i64::MAX)?;
+    let to = int_flag(call, "to-rev", 0..=i64::MAX)?;
+    let from_time = TimeFlag::read(call, "from-")?;
+    let to_time = TimeFlag::read(call, "to-")?;
+    let key = Bytes::from(key.clone());
+    let rows = RowPrinter::new(call, COLUMNS)?;
     let (client, to) = times::open(call, call.settings()?, to, to_time)?;
     let from = from_time.map_or(Ok(from), |time| first_revision_since(call, &client, time))?;
     let view = read(
@@ -140,8 +142,9 @@ impl HistoryPrinter {
     fn print_row(&mut self, change: &str, record: &KeyValue) -> Result<(), CliFailure> {
         self.is_empty = false;
         let KeyValue { key, value, mod_revision: revision, version, lease, .. } = record;
-        let (time, object, exists) =
-            (self.format_time_of(*revision), describe_object(value), *version > 0);
+        let time = self.format_time_of(*revision);
+        let object = describe_object(value);
+        let exists = *version > 0;
         let lease = (*lease != 0).then(|| format!("{lease:016x}"));
         let shown_value = (exists && self.shows_values).then_some(&value[..]);
 
@@ -162,8 +165,8 @@ impl HistoryPrinter {
             [&time, &lease, &object].map(|text| text.as_deref().map_or(Cell::Absent, Cell::Text));
         let [version, bytes] = [version.unsigned_abs(), value.len() as u64]
             .map(|number| if exists { Cell::Number(number) } else { Cell::Absent });
-        let (revision, value) =
-            (Cell::Number(revision.unsigned_abs()), shown_value.map_or(Cell::Absent, Cell::Bytes));
+        let revision = Cell::Number(revision.unsigned_abs());
+        let value = shown_value.map_or(Cell::Absent, Cell::Bytes);
         self.rows.row(
             &simple,
             [

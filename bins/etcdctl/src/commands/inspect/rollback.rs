@@ -78,8 +78,8 @@ static FLAGS: [Flag; 20] = [
 fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
     let txn_ops_max = NonZero::new(int_flag(call, "max-txn-ops", 1..=i64::MAX)?)
         .expect("--max-txn-ops is at least 1");
-    let (resume_file, plan_file) =
-        (text_flag(call, "resume")?, text_flag(call, "plan-file")?.map(Path::new));
+    let resume_file = text_flag(call, "resume")?;
+    let plan_file = text_flag(call, "plan-file")?.map(Path::new);
     if let Some(path) = plan_file.filter(|path| path.symlink_metadata().is_ok()) {
         return Err(CliFailure::bad_arguments(format!(
             "{path:?} exists; to apply that plan, pass --resume"
@@ -87,7 +87,8 @@ fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
     }
     let mut printer = RollbackPrinter::new(call)?;
     let mut plan = planning::plan(call)?;
-    let (client, mut counts) = (cluster_client(call)?, RollbackCounts::new(plan.writes()));
+    let client = cluster_client(call)?;
+    let mut counts = RollbackCounts::new(plan.writes());
     if resume_file.is_some() {
         call.block_on(
             plan.for_each_unrestored(&client, |step| printer.print_conflict(&step, &mut counts)),
@@ -149,8 +150,8 @@ fn explain_atomicity(
     plan: &mut RollbackPlan,
     txn_ops_max: NonZero<usize>,
 ) -> Result<(), CliFailure> {
-    let (object_count, mut encryption_keys) =
-        (plan.kubernetes_objects(), EncryptionKeys::default());
+    let object_count = plan.kubernetes_objects();
+    let mut encryption_keys = EncryptionKeys::default();
     if plan.is_atomic(txn_ops_max) {
         eprintln!("These writes are atomic: they fit one transaction");
     } else {

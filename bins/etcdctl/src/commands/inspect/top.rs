@@ -44,8 +44,8 @@ const COLUMNS: [&str; 8] = [
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
 
 pub(crate) fn top(call: &CommandCall) -> Result<(), CliFailure> {
-    let (mut options, report_count) =
-        (TopOptions::new(build_request(call)?), limit(call, "count")?);
+    let mut options = TopOptions::new(build_request(call)?);
+    let report_count = limit(call, "count")?;
     options.rank_by = match &*call.flags.string("sort-by").to_lowercase() {
         "bytes" => RankBy::Bytes,
         "requests" => RankBy::Requests,

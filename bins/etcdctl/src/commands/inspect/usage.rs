@@ -66,7 +66,8 @@ fn print_du(entry: &UsageEntry, printer: &mut RowPrinter<7>) -> Result<(), CliFa
     let mut entries: Vec<_> = entry.entries().iter().collect();
     entries.sort_by_key(|entry| (entry.size.known_bytes().unwrap_or(u64::MAX), entry.size.keys));
     entries.into_iter().try_for_each(|entry| print_du(entry, printer))?;
-    let (size, label) = (entry.size, label(entry, printer, 0));
+    let size = entry.size;
+    let label = label(entry, printer, 0);
     printer.row(&format!("{:>9} {:>10}  {label}", size_text(size), size.keys), cells(entry))
 }
 

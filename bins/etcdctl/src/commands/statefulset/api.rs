@@ -57,7 +57,8 @@ impl<'a> KubernetesApi<'a> {
         method: Method,
         body: Option<Value>,
     ) -> Result<Option<Value>, CliFailure> {
-        let (namespace, name) = (&self.namespace, self.call.flags.string("statefulset"));
+        let namespace = &self.namespace;
+        let name = self.call.flags.string("statefulset");
         self.request(
             method,
             &format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}"),
@@ -111,8 +112,8 @@ async fn send(
     path: &str,
     body: Option<Value>,
 ) -> Result<Option<Value>, Box<dyn Error + Send + Sync>> {
-    let (host, port) =
-        (env::var("KUBERNETES_SERVICE_HOST")?, env::var("KUBERNETES_SERVICE_PORT")?.parse()?);
+    let host = env::var("KUBERNETES_SERVICE_HOST")?;
+    let port = env::var("KUBERNETES_SERVICE_PORT")?.parse()?;
     let account = Path::new(SERVICE_ACCOUNT_DIR);
     let content_type =
         if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };

@@ -18,7 +18,8 @@ const JSON_HEADER: &str =
 fn auth_status_output_matches_etcd() {
     let on = AuthStatusResponse { header: HEADER, enabled: true, auth_revision: 4 };
     let off = AuthStatusResponse { header: HEADER, enabled: false, auth_revision: 1 };
-    let (on, off) = (Printable::AuthStatus(&on), Printable::AuthStatus(&off));
+    let on = Printable::AuthStatus(&on);
+    let off = Printable::AuthStatus(&off);
     assert_eq!(simple(on), "Authentication Status: true\nAuthRevision: 4\n");
     assert_eq!(json(on), format!("{JSON_HEADER},\"enabled\":true,\"authRevision\":4}}\n"));
     assert_eq!(json(off), format!("{JSON_HEADER},\"authRevision\":1}}\n"));

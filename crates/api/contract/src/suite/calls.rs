@@ -65,7 +65,8 @@ pub(super) fn format_records<'a>(records: impl IntoIterator<Item = &'a KeyValue>
 
 #[track_caller]
 pub(super) fn assert_rejected<T>(result: Result<T, Status>, reason: Reason) {
-    let (actual, expected) = (result.err().expect("the call must be rejected"), status(reason));
+    let actual = result.err().expect("the call must be rejected");
+    let expected = status(reason);
     assert_eq!((actual.code(), actual.message()), (expected.code(), expected.message()));
 }
 

@@ -13,8 +13,10 @@ use crate::{Caller, Services};
 const KEY: &str = "suite/leases/a";
 
 pub(super) async fn check(services: &Services) {
-    let (lease, caller) = (&services.lease, &Caller::default());
-    let (id, other_id) = (grant(services, 0).await, grant(services, 0).await);
+    let lease = &services.lease;
+    let caller = &Caller::default();
+    let id = grant(services, 0).await;
+    let other_id = grant(services, 0).await;
     let repeated = lease.lease_grant(caller, LeaseGrantRequest { ttl: TTL_S, id }).await;
     assert_rejected(repeated, Reason::LeaseExists);
     write(services, PutRequest { lease: id, ..put(KEY, "1") }).await;

@@ -146,7 +146,8 @@ pub(super) async fn check_transactions(services: &Services, nesting: Nesting) {
             range_end: all_keys().range_end,
             target_union: Some(TargetUnion::Value(bytes(value))),
         };
-        let (success, failure) = (get("suite/data/a"), get("suite/data/b"));
+        let success = get("suite/data/a");
+        let failure = get("suite/data/b");
         let mut request = TxnRequest { compare: vec![compare], success, failure };
         if nesting == Nesting::Nested {
             request = txn(vec![operation_txn(request)]);

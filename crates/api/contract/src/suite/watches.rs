@@ -34,7 +34,8 @@ pub(super) async fn check(services: &Services) {
 }
 
 fn watch_all() -> WatchCreateRequest {
-    let (key, range_end) = (bytes("suite/watches/"), bytes("suite/watches0"));
+    let key = bytes("suite/watches/");
+    let range_end = bytes("suite/watches0");
     WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() }
 }
 
@@ -153,7 +154,8 @@ impl WatchCall {
         format: ResponseFormat,
         create_request: WatchCreateRequest,
     ) -> (Self, WatchResponse) {
-        let (caller, (sender, requests)) = (Caller::default(), request_channel::<WatchRequest>());
+        let caller = Caller::default();
+        let (sender, requests) = request_channel::<WatchRequest>();
         // Queue the request first, because etcd sends its response headers only with the first
         // response.
         let request_union = Some(RequestUnion::CreateRequest(create_request));

@@ -36,7 +36,8 @@ async fn assert_stored(services: &Services, expected: &str) {
 }
 
 async fn check_puts_and_deletes(services: &Services) {
-    let (kv, caller) = (&services.kv, &Caller::default());
+    let kv = &services.kv;
+    let caller = &Caller::default();
     assert_stored(services, "").await;
     let first_revision = write(services, put(KEY_A, "1")).await;
     assert_stored(services, "a=1").await;
@@ -73,7 +74,8 @@ async fn check_puts_and_deletes(services: &Services) {
 }
 
 async fn check_transactions(services: &Services) {
-    let (kv, caller) = (&services.kv, &Caller::default());
+    let kv = &services.kv;
+    let caller = &Caller::default();
     let initial_revision = write(services, put(KEY_A, "1")).await;
     assert_stored(services, "a=1").await;
     let nested = txn(vec![operation_put(KEY_B, "2")]);
@@ -104,7 +106,8 @@ async fn check_transactions(services: &Services) {
 }
 
 async fn check_rejected_requests(services: &Services) {
-    let (kv, caller) = (&services.kv, &Caller::default());
+    let kv = &services.kv;
+    let caller = &Caller::default();
     let current_revision = write(services, put(KEY_B, "4")).await;
     for (request, reason) in [
         (put("", "1"), Reason::EmptyKey),

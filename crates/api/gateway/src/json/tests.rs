@@ -13,7 +13,8 @@ use super::*;
 
 /// Converts a message to JSON twice: with `write`, and with `prost_reflect` for reference.
 fn convert_both_ways(method: Method, message: &impl Message) -> (String, Value) {
-    let (kind, bytes) = (method_descriptor(method).output(), message.encode_to_vec());
+    let kind = method_descriptor(method).output();
+    let bytes = message.encode_to_vec();
     let text = write(&kind, &bytes).expect("the message is well-formed");
     let dynamic = DynamicMessage::decode(kind, &*bytes).expect("the message is well-formed");
     let options = SerializeOptions::new().use_proto_field_name(true);

@@ -61,7 +61,8 @@ fn base64_can_have_line_breaks() {
 #[test]
 fn transactions_have_the_same_nesting_limit_as_in_grpc() {
     let nested = |levels| {
-        let (begin, end) = (r#"{"success":[{"request_txn":"#.repeat(levels), "}]}".repeat(levels));
+        let begin = r#"{"success":[{"request_txn":"#.repeat(levels);
+        let end = "}]}".repeat(levels);
         let text = format!(r#"{begin}{{"success":[{{"request_put":{{"key":"YQ=="}}}}]}}{end}"#);
         read::<TxnRequest>(Method::KvTxn, &text).map(drop)
     };

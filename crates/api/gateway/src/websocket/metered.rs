@@ -44,12 +44,13 @@ impl<S> MeteredSocket<S> {
         let pending_bytes =
             self.pending_bytes.fetch_add(read_bytes, Ordering::Relaxed) + read_bytes;
         let Some(holder) = &self.holder else { return Ok(()) };
-        let (needed, granted) =
-            ((COPIES_PER_MESSAGE * pending_bytes).next_multiple_of(STEP_BYTES), self.grant.bytes());
+        let needed = (COPIES_PER_MESSAGE * pending_bytes).next_multiple_of(STEP_BYTES);
+        let granted = self.grant.bytes();
         if pending_bytes <= UNMETERED_BYTES_MAX || needed <= granted {
             return Ok(());
         }
-        let (memory, additional) = (holder.memory(), needed - granted);
+        let memory = holder.memory();
+        let additional = needed - granted;
         let grant = memory.try_take(Purpose::Gateway, additional).map_err(|_| {
             io::Error::new(io::ErrorKind::OutOfMemory, memory.refuse(Purpose::Gateway, additional))
         })?;
@@ -73,7 +74,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for MeteredSocket<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, filled_before) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let filled_before = buffer.filled().len();
         ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
         Poll::Ready(this.record_read(buffer.filled().len() - filled_before))
     }

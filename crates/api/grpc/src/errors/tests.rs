@@ -38,7 +38,8 @@ fn other_statuses_are_not_translated() {
         Status::internal("x"),
         Status::unimplemented("RangeStream does not support revision filters"),
     ] {
-        let (code, text) = (status.code(), status.message().to_owned());
+        let code = status.code();
+        let text = status.message().to_owned();
         let same = to_etcd_status(status);
         assert_eq!((same.code(), same.message()), (code, text.as_str()));
     }

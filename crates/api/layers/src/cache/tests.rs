@@ -14,7 +14,8 @@ use crate::counters::Counters;
 use crate::scripted::{ScriptedUpstream, header, scripted_upstream};
 
 fn cached_upstream() -> (Arc<ScriptedUpstream>, Services, Arc<Counters>) {
-    let ((upstream, services), counters) = (scripted_upstream(), Arc::new(Counters::default()));
+    let (upstream, services) = scripted_upstream();
+    let counters = Arc::new(Counters::default());
     (upstream, cache_counted(services, Arc::clone(&counters)), counters)
 }
 

@@ -15,7 +15,8 @@ fn spawn_client(
     token: &str,
     ids: Vec<i64>,
 ) -> JoinHandle<Vec<Result<i64, Code>>> {
-    let (lease, mut caller) = (services.lease.clone(), Caller::default());
+    let lease = services.lease.clone();
+    let mut caller = Caller::default();
     caller.token = Some(token.into());
     let requests = ids.into_iter().map(|id| Ok::<_, Status>(LeaseKeepAliveRequest { id }));
     let requests = stream::iter(requests).boxed();

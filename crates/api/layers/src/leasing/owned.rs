@@ -117,7 +117,8 @@ impl OwnedKeys {
 
     /// Removes and returns the keys that were not read since the last call.
     pub(super) fn remove_unread(&self) -> Vec<Bytes> {
-        let (mut guard, mut unread) = (self.table.lock(), Vec::new());
+        let mut guard = self.table.lock();
+        let mut unread = Vec::new();
         let OwnedTable { keys, bytes, .. } = &mut *guard;
         keys.retain(|key, owned| {
             if !owned.was_read {
@@ -150,14 +151,16 @@ mod tests {
     use super::*;
 
     fn insert(owned: &OwnedKeys, key: &str, value_bytes: usize) {
-        let (key, value) = (key.to_owned().into(), vec![0_u8; value_bytes].into());
+        let key = key.to_owned().into();
+        let value = vec![0_u8; value_bytes].into();
         let header = ResponseHeader { revision: 5, ..ResponseHeader::default() };
         owned.insert(&KeyValue { key, value, ..KeyValue::default() }, header);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_expires_by_either_clock() {
-        let (owned, long_time) = (OwnedKeys::default(), 1_000 * RENEWAL_VALIDITY);
+        let owned = OwnedKeys::default();
+        let long_time = 1_000 * RENEWAL_VALIDITY;
         insert(&owned, "a", 1);
         assert!(owned.cached_response(b"a").is_none());
         owned.record_renewal(ClockReading(Instant::now(), SystemTime::now() - long_time));

@@ -148,7 +148,8 @@ impl LeasingSession {
     ) -> Result<Infallible, Status> {
         let watching = watch_after(&self.upstream, &self.caller, self.prefix.0.clone(), revision);
         let mut responses = with_timeout(watching).await?;
-        let (mut contended, mut sweeps) = (ContendedKeys::default(), interval(SWEEP_INTERVAL));
+        let mut contended = ContendedKeys::default();
+        let mut sweeps = interval(SWEEP_INTERVAL);
         loop {
             let removed = tokio::select! {
                 biased;
@@ -177,7 +178,8 @@ impl LeasingSession {
         contended: &mut ContendedKeys,
     ) -> Result<Vec<Bytes>, Status> {
         if response.canceled {
-            let (reason, compacted) = (response.cancel_reason, response.compact_revision);
+            let reason = response.cancel_reason;
+            let compacted = response.compact_revision;
             return Err(Status::unavailable(format!(
                 "the watcher of the leasing keys is canceled: {reason:?}, compacted {compacted}"
             )));
@@ -201,7 +203,8 @@ impl LeasingSession {
         if key.starts_with(&self.prefix.0.key) {
             return Ok(false);
         }
-        let (leasing_key, key_range) = (self.leasing_key(key), KeyRange::new(key, &[]));
+        let leasing_key = self.leasing_key(key);
+        let key_range = KeyRange::new(key, &[]);
         let mut exists = equals(key_range.clone(), TargetUnion::Version(0));
         exists.result = pb::compare::CompareResult::Greater.into();
         let has_no_owner = equals(KeyRange::new(&leasing_key, &[]), TargetUnion::CreateRevision(0));

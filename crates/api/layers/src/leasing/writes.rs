@@ -52,7 +52,8 @@ impl GuardedWrites {
     ) -> Result<(Option<pb::ResponseHeader>, Option<Response>), Status> {
         let mut guard_ranges =
             written.iter().map(|range| self.leasing_keys(range)).collect::<Result<Vec<_>, _>>()?;
-        let (deadline, mut waiting_guard) = (Instant::now() + OWNER_WAIT_MAX, None);
+        let deadline = Instant::now() + OWNER_WAIT_MAX;
+        let mut waiting_guard = None;
         while Instant::now() < deadline {
             let response =
                 match self.upstream.kv.txn(caller, guarded_txn(&request, &guard_ranges)).await {

@@ -58,7 +58,8 @@ impl EventBatch {
             }
         };
         let events: Vec<_> = events.into_iter().map(encode).collect();
-        let (first_revision, last_revision) = (events.first()?.revision, events.last()?.revision);
+        let first_revision = events.first()?.revision;
+        let last_revision = events.last()?.revision;
         let bytes = events.iter().map(|it| it.with_prev_kv.len() + EVENT_OVERHEAD_BYTES).sum();
         Some(Self {
             header,

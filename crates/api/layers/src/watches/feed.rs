@@ -129,11 +129,12 @@ impl FeedTable {
                 return (feed, next);
             }
         }
-        let (id, floor) = (self.allocate_id(), cluster_revision.min(next - 1));
+        let id = self.allocate_id();
+        let floor = cluster_revision.min(next - 1);
         let ring = EventRing::new(id, floor, cluster_revision, Arc::clone(&self.ring_bytes));
         let ring = Arc::new(Mutex::new(ring));
-        let (progress_requested, (opened, open_signal)) =
-            (Arc::new(Notify::new()), watch::channel(()));
+        let progress_requested = Arc::new(Notify::new());
+        let (opened, open_signal) = watch::channel(());
         let task = FeedTask {
             ring: Arc::clone(&ring),
             progress_requested: Arc::clone(&progress_requested),

@@ -122,7 +122,8 @@ impl FeedTask {
             if self.opened.is_none() && !self.ring.lock().can_resume_from(header) {
                 // The member may just be lagging. A linearizable read tells that apart from a
                 // restored or replaced cluster.
-                let (key, range_end) = (create.key.clone(), create.range_end.clone());
+                let key = create.key.clone();
+                let range_end = create.range_end.clone();
                 let range = RangeRequest { key, range_end, ..RangeRequest::default() };
                 let current_header =
                     check_read(&*upstream.kv, caller, range).await.map_err(classify_error)?;
@@ -199,7 +200,8 @@ impl FeedTask {
     }
 
     fn receive(&mut self, response: WatchResponse) -> Result<(), FeedEnd> {
-        let (header, mut events) = (response.header.unwrap_or_default(), response.events);
+        let header = response.header.unwrap_or_default();
+        let mut events = response.events;
         let is_progress = events.is_empty();
         // A lagging member starts with events that the ring does not need.
         events.retain(|event| {

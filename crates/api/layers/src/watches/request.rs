@@ -55,7 +55,8 @@ pub(super) async fn check_access(
     range: &KeyRange,
     revision: i64,
 ) -> Result<ResponseHeader, Status> {
-    let (key, range_end) = (range.key.clone(), range.end.clone());
+    let key = range.key.clone();
+    let range_end = range.end.clone();
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
     let mut is_first_failure = true;
     loop {

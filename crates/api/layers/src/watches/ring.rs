@@ -156,11 +156,12 @@ impl EventRing {
     /// events that no stream has read. The feed must then end: if it paused instead, the unread
     /// upstream stream would block its whole connection.
     pub(super) fn publish(&mut self, batch: EventBatch) -> Result<(), FeedEnd> {
-        let (mut slowest_unread, mut fastest_unread) = (batch.first_revision, 0_i64);
+        let mut slowest_unread = batch.first_revision;
+        let mut fastest_unread = 0_i64;
         for reader in self.readers.values_mut() {
             let first_unread = *reader.first_unread.get_or_insert(batch.first_revision);
-            (slowest_unread, fastest_unread) =
-                (slowest_unread.min(first_unread), fastest_unread.max(first_unread));
+            slowest_unread = slowest_unread.min(first_unread);
+            fastest_unread = fastest_unread.max(first_unread);
             reader.wake(self.feed_id);
         }
         // With no readers, `fastest_unread` is 0 and every event counts as unread: the first
@@ -174,7 +175,8 @@ impl EventRing {
         let is_over_budget = total_bytes > ALL_RINGS_BYTES_MAX;
         self.batches.push_back(Arc::new(batch));
         while self.batches.len() > 1 {
-            let (oldest_batch_end, bytes) = (self.batches[0].last_revision, self.batches[0].bytes);
+            let oldest_batch_end = self.batches[0].last_revision;
+            let bytes = self.batches[0].bytes;
             let bytes_max = if is_over_budget || oldest_batch_end < slowest_unread {
                 RETAINED_BYTES_MAX
             } else {
@@ -187,7 +189,8 @@ impl EventRing {
                 return Err(FeedEnd::Lagged(next_revision));
             }
             self.batches.pop_front();
-            (self.floor, self.bytes) = (oldest_batch_end, self.bytes - bytes);
+            self.floor = oldest_batch_end;
+            self.bytes -= bytes;
             self.total_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         Ok(())
@@ -276,8 +279,8 @@ impl EventRing {
     /// Registers a stream as a reader that starts at `next_revision`. If the stream is already a
     /// reader, its position can only move back.
     pub(super) fn join(&mut self, stream_id: u64, inbox: &Arc<FeedInbox>, next_revision: i64) {
-        let (last_event_revision, is_new) =
-            (self.last_event_revision(), !self.readers.contains_key(&stream_id));
+        let last_event_revision = self.last_event_revision();
+        let is_new = !self.readers.contains_key(&stream_id);
         let reader = self.readers.entry(stream_id).or_insert_with(|| RingReader {
             inbox: Arc::clone(inbox),
             first_unread: None,
@@ -319,7 +322,8 @@ impl EventRing {
         let reader =
             self.readers.get_mut(&stream_id).expect("a stream must join the ring before it reads");
         reader.is_woken = false;
-        let (reached, confirmed_revision) = (self.position, self.confirmed_revision);
+        let reached = self.position;
+        let confirmed_revision = self.confirmed_revision;
         let mut update = FeedUpdate {
             batches: Vec::new(),
             reached,

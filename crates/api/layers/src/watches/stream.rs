@@ -179,8 +179,8 @@ impl ClientWatchStream {
             ProgressState::Idle => {
                 self.active_progress_requests = mem::take(&mut self.queued_progress_requests);
                 let Some(range) = subscriptions.any_range() else { return Ok(false) };
-                let (feeds, caller) =
-                    (Arc::clone(&subscriptions.feeds), subscriptions.caller.clone());
+                let feeds = Arc::clone(&subscriptions.feeds);
+                let caller = subscriptions.caller.clone();
                 ProgressState::ReadingRevision(
                     async move { check_access(&feeds, &caller, &range, 0).await }.boxed(),
                 )
@@ -244,7 +244,8 @@ impl Stream for ClientWatchStream {
                 Ok(_) => {}
                 Err(status) => {
                     this.subscriptions.queue_resume_points();
-                    (this.error, this.has_ended) = (Some(status), true);
+                    this.error = Some(status);
+                    this.has_ended = true;
                 }
             }
         }

@@ -213,7 +213,8 @@ impl StreamSubscriptions {
                 {
                     self.advance_header(ResponseHeader { revision, ..update.reached });
                 }
-                let (next_watcher, started_at) = (Bound::Unbounded, Instant::now());
+                let next_watcher = Bound::Unbounded;
+                let started_at = Instant::now();
                 self.round = Some(DeliveryRound { feed_id, update, next_watcher, started_at });
                 return true;
             }
@@ -230,12 +231,14 @@ impl StreamSubscriptions {
         let Some(mut round) = self.round.take() else { return Ok(()) };
         let subscription =
             self.by_feed.get_mut(&round.feed_id).expect("watchers are not removed during a round");
-        let (mut shared_count, mut is_complete) = (0, true);
+        let mut shared_count = 0;
+        let mut is_complete = true;
         for (&id, watcher) in
             subscription.watchers.range_mut((round.next_watcher, Bound::Unbounded))
         {
             if self.responses.len() >= RESPONSES_MAX {
-                (round.next_watcher, is_complete) = (Bound::Included(id), false);
+                round.next_watcher = Bound::Included(id);
+                is_complete = false;
                 break;
             }
             for batch in &round.update.batches {

@@ -120,15 +120,16 @@ fn events(revisions: &[i64], bytes: usize) -> Result<WatchResponse, Status> {
         let kv = Some(KeyValue { mod_revision: *revision, value, ..KeyValue::default() });
         Event { kv, ..Event::default() }
     };
-    let (header, events) = (header(revisions[revisions.len() - 1]), revisions.iter().map(event));
+    let header = header(revisions[revisions.len() - 1]);
+    let events = revisions.iter().map(event);
     Ok(WatchResponse { header, events: events.collect(), ..WatchResponse::default() })
 }
 
 #[tokio::test]
 async fn watchers_share_one_upstream_watcher_until_the_last_is_dropped() {
     let (upstream, services) = merged_upstream();
-    let (mut one, mut other) =
-        (WatchClient::new(&services).await, WatchClient::new(&services).await);
+    let mut one = WatchClient::new(&services).await;
+    let mut other = WatchClient::new(&services).await;
     let feed = one.open_feed(&upstream, watch_key("a"), 0).await;
     for id in 0..1_000 {
         assert_eq!(other.join_feed(watch_key("a")).await.watch_id, id);
@@ -146,8 +147,8 @@ async fn watchers_share_one_upstream_watcher_until_the_last_is_dropped() {
 #[tokio::test]
 async fn a_new_watcher_is_authorized_and_gets_no_earlier_events() {
     let (upstream, services) = merged_upstream();
-    let (mut one, mut late) =
-        (WatchClient::new(&services).await, WatchClient::new(&services).await);
+    let mut one = WatchClient::new(&services).await;
+    let mut late = WatchClient::new(&services).await;
     let feed = one.open_feed(&upstream, watch_key("a"), 0).await;
     upstream.denies_access.store(true, Ordering::Relaxed);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
@@ -174,8 +175,8 @@ async fn a_permission_check_that_times_out_is_retried() {
 #[tokio::test]
 async fn a_historical_watcher_joins_the_live_feed_after_catching_up() {
     let (upstream, services) = merged_upstream();
-    let (mut one, mut past) =
-        (WatchClient::new(&services).await, WatchClient::new(&services).await);
+    let mut one = WatchClient::new(&services).await;
+    let mut past = WatchClient::new(&services).await;
     let feed = one.open_feed(&upstream, watch_key("a"), 0).await;
     let catch_up = past.open_feed(&upstream, watch_from(5), 5).await;
     feed.respond(events(&[11], 1));
@@ -263,8 +264,8 @@ async fn a_compacted_feed_cancels_all_of_its_watchers() {
 #[tokio::test]
 async fn a_replaced_history_also_cancels_a_slow_client() {
     let (upstream, services) = merged_upstream();
-    let (mut fast, mut slow) =
-        (WatchClient::new(&services).await, WatchClient::new(&services).await);
+    let mut fast = WatchClient::new(&services).await;
+    let mut slow = WatchClient::new(&services).await;
     let feed = fast.open_feed(&upstream, watch_key("a"), 0).await;
     slow.join_feed(watch_key("a")).await;
     for revision in [20, 21] {
@@ -301,7 +302,8 @@ async fn a_watcher_gets_no_progress_before_its_start() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_without_watchers_ends_when_the_leader_is_lost() {
-    let ((upstream, services), mut caller) = (merged_upstream(), Caller::default());
+    let (upstream, services) = merged_upstream();
+    let mut caller = Caller::default();
     caller.requires_leader = true;
     let mut client = WatchClient::with_caller(&services, &caller).await;
     let lose = async { upstream.watches.accept().await.respond(Err(status(Reason::NoLeader))) };
@@ -334,8 +336,8 @@ async fn progress_follows_the_events_of_all_watchers_and_precedes_later_ones() {
 #[tokio::test]
 async fn a_slow_client_delays_only_itself_and_loses_nothing() {
     let (upstream, services) = merged_upstream();
-    let (mut fast, mut slow) =
-        (WatchClient::new(&services).await, WatchClient::new(&services).await);
+    let mut fast = WatchClient::new(&services).await;
+    let mut slow = WatchClient::new(&services).await;
     let feed = fast.open_feed(&upstream, watch_key("a"), 0).await;
     slow.join_feed(watch_key("a")).await;
     for revision in [20, 21] {
@@ -450,7 +452,8 @@ async fn a_feed_resumes_at_its_resume_point_unless_the_cluster_was_restored() {
 
 #[tokio::test]
 async fn a_client_that_must_log_in_again_gets_the_resume_point_of_each_watcher() {
-    let ((upstream, services), mut caller) = (merged_upstream(), Caller::default());
+    let (upstream, services) = merged_upstream();
+    let mut caller = Caller::default();
     caller.wants_resume_points = true;
     let mut client = WatchClient::with_caller(&services, &caller).await;
     let _behind = client.open_feed(&upstream, watch_key("a"), 0).await;

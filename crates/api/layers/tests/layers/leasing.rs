@@ -104,8 +104,10 @@ async fn guarded_writes_pass_the_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_sees_every_kind_of_write_through_either_layer() {
     with_member(async |member: Services| {
-        let (one, other) = (Participant::start(&member), Participant::start(&member));
-        let (kv, caller) = (&other.services.kv, &Caller::default());
+        let one = Participant::start(&member);
+        let other = Participant::start(&member);
+        let kv = &other.services.kv;
+        let caller = &Caller::default();
         let delete = |key: &'static str, end: &'static str| pb::DeleteRangeRequest {
             key: key.into(),
             range_end: end.into(),
@@ -138,7 +140,8 @@ async fn an_owner_sees_every_kind_of_write_through_either_layer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_waits_for_the_lease_of_an_unresponsive_owner() {
     with_member(async |member: Services| {
-        let (layer, id) = (layers::leasing(member.clone(), b"owners/").0, grant(&member).await);
+        let layer = layers::leasing(member.clone(), b"owners/").0;
+        let id = grant(&member).await;
         put(&member, b"owners/a", id).await;
         let revoke_requested = Box::pin(async {
             while read_record(&member, "owners/a").await.unwrap().value != "REVOKE" {
@@ -168,7 +171,8 @@ async fn a_write_waits_for_the_lease_of_an_unresponsive_owner() {
 #[tokio::test(flavor = "multi_thread")]
 async fn leased_keys_and_authenticated_reads_bypass_the_cache() {
     with_member(async |member: Services| {
-        let (one, anonymous) = (Participant::start(&member), Caller::default());
+        let one = Participant::start(&member);
+        let anonymous = Caller::default();
         put(&member, b"leased", grant(&member).await).await;
         put(&member, b"a", 0).await;
         assert!(!one.is_served_from_memory(&anonymous, "leased").await);

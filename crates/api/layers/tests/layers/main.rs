@@ -76,7 +76,8 @@ async fn a_remote_cluster_passes_the_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_neither_reads_nor_deletes_keys_outside_it() {
     with_member(async |member: Services| {
-        let (caller, lease) = (&Caller::default(), grant(&member).await);
+        let caller = &Caller::default();
+        let lease = grant(&member).await;
         let outside: [&[u8]; 5] = [b"a", b"a\xff", b"b", b"\xff\xfe", b"\xff\xff"];
         for key in outside {
             put(&member, key, lease).await;
@@ -87,10 +88,12 @@ async fn a_namespace_neither_reads_nor_deletes_keys_outside_it() {
             assert_eq!(keys(&inside).await, ["k"]);
             let request = pb::LeaseTimeToLiveRequest { id: lease, keys: true };
             assert_eq!(inside.lease.lease_time_to_live(caller, request).await.unwrap().keys, ["k"]);
-            let (key, range_end) = (Bytes::from("\0"), Bytes::from("\0"));
+            let key = Bytes::from("\0");
+            let range_end = Bytes::from("\0");
             let all = inspectpb::UsageRequest { key, range_end, revision: 0 };
             assert_eq!(inside.inspect.usage(caller, all.clone()).await.unwrap().keys, 1);
-            let (key, range_end) = (all.key, all.range_end);
+            let key = all.key;
+            let range_end = all.range_end;
             let all = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
             assert_eq!(inside.kv.delete_range(caller, all).await.unwrap().deleted, 1);
         }
@@ -102,7 +105,8 @@ async fn a_namespace_neither_reads_nor_deletes_keys_outside_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_and_elections_are_inside_the_namespace() {
     with_member(async |member: Services| {
-        let (caller, lease) = (&Caller::default(), grant(&member).await);
+        let caller = &Caller::default();
+        let lease = grant(&member).await;
         let inside = namespace(member.clone(), "a/".into());
         let lock = v3lockpb::LockRequest { name: "l".into(), lease };
         let key = inside.lock.lock(caller, lock).await.unwrap().key;
@@ -155,7 +159,8 @@ async fn quotas_are_inside_the_namespace() {
 
 /// Adds a user with a role of the same name.
 async fn add_user(member: &Services, name: &str) {
-    let (auth, caller) = (&member.auth, &Caller::default());
+    let auth = &member.auth;
+    let caller = &Caller::default();
     let user =
         pb::AuthUserAddRequest { name: name.into(), password: "p".into(), ..Default::default() };
     auth.user_add(caller, user).await.expect("the user is new");
@@ -175,7 +180,8 @@ async fn log_in(member: &Services, name: &str) -> Caller {
 #[tokio::test(flavor = "multi_thread")]
 async fn cached_reads_and_merged_watches_enforce_permissions() {
     with_member(async |member: Services| {
-        let (counters, anonymous) = (Arc::new(Counters::default()), Caller::default());
+        let counters = Arc::new(Counters::default());
+        let anonymous = Caller::default();
         let proxy = merge_watches(cache_counted(member.clone(), Arc::clone(&counters)));
         let read = async |caller: &Caller| {
             let range =
@@ -191,7 +197,8 @@ async fn cached_reads_and_merged_watches_enforce_permissions() {
 
         member.auth.auth_enable(&anonymous, pb::AuthEnableRequest {}).await.unwrap();
         assert_eq!(read(&anonymous).await, Some(Reason::UserEmpty));
-        let (root, reader) = (log_in(&member, "root").await, log_in(&member, "reader").await);
+        let root = log_in(&member, "root").await;
+        let reader = log_in(&member, "reader").await;
         assert_eq!((read(&reader).await, counters.cache_hits()), (None, 1));
         let revoke = pb::AuthUserRevokeRoleRequest { name: "reader".into(), role: "reader".into() };
         member.auth.user_revoke_role(&root, revoke).await.unwrap();
@@ -214,7 +221,8 @@ async fn cached_reads_and_merged_watches_enforce_permissions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_watch_ends_with_the_permission_of_its_own_user() {
     with_member(async |member: Services| {
-        let (proxy, anonymous) = (merge_watches(member.clone()), Caller::default());
+        let proxy = merge_watches(member.clone());
+        let anonymous = Caller::default();
         add_user(&member, "root").await;
         add_user(&member, "reader").await;
         for key in ["a", "b"] {
@@ -223,7 +231,8 @@ async fn a_merged_watch_ends_with_the_permission_of_its_own_user() {
             member.auth.role_grant_permission(&anonymous, permit).await.unwrap();
         }
         member.auth.auth_enable(&anonymous, pb::AuthEnableRequest {}).await.unwrap();
-        let (root, reader) = (log_in(&member, "root").await, log_in(&member, "reader").await);
+        let root = log_in(&member, "root").await;
+        let reader = log_in(&member, "reader").await;
         let watch = async |caller: &Caller| {
             let requests = ["a", "b"].map(|key| {
                 let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
@@ -236,9 +245,11 @@ async fn a_merged_watch_ends_with_the_permission_of_its_own_user() {
             }
             responses
         };
-        let (mut of_root, mut of_reader) = (watch(&root).await, watch(&reader).await);
+        let mut of_root = watch(&root).await;
+        let mut of_reader = watch(&reader).await;
         let mut revoke_and_put = async |key: &'static str| {
-            let (role, range_end) = ("reader".into(), Default::default());
+            let role = "reader".into();
+            let range_end = Default::default();
             let revoke = pb::AuthRoleRevokePermissionRequest { role, key: key.into(), range_end };
             member.auth.role_revoke_permission(&root, revoke).await.unwrap();
             let put = pb::PutRequest { key: key.into(), ..Default::default() };

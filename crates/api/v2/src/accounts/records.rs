@@ -77,7 +77,8 @@ impl AuthRecords {
         record: &T,
     ) -> Result<(), HttpError> {
         let mut request = Request::new(Method::Put, path);
-        (request.value, request.prev_index) = (to_json(record).into(), existing.index);
+        request.value = to_json(record).into();
+        request.prev_index = existing.index;
         if self.try_apply(&request, Code::CompareFailed).await? {
             return Ok(());
         }

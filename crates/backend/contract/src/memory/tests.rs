@@ -79,14 +79,15 @@ fn dropping_a_crashed_engine_does_not_release_the_next_engines_lock() {
 
 #[test]
 fn the_tree_behaves_like_a_btree_map() {
-    let (mut tree, mut model) = (CowTree::default(), BTreeMap::<Bytes, Bytes>::new());
+    let mut tree = CowTree::default();
+    let mut model = BTreeMap::<Bytes, Bytes>::new();
     let mut random = fastrand::Rng::with_seed(11);
     for step in 0..20_000_u64 {
         let key = Bytes::from(format!("{:03}", random.u32(..600)));
         match random.u32(..40) {
             0 => {
-                let (end, all) =
-                    (Bytes::from(format!("{:03}", random.u32(..600))), random.u32(..20) == 0);
+                let end = Bytes::from(format!("{:03}", random.u32(..600)));
+                let all = random.u32(..20) == 0;
                 let end = (!all).then_some(end);
                 tree.remove_range(&key, end.as_deref());
                 model.retain(|other, _| {

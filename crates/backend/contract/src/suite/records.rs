@@ -245,7 +245,8 @@ pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
     let check = |engine: &dyn crate::Backend| {
         let view = engine.view();
         assert_eq!(get(&*view, LEFT, &oversized), None);
-        let (below, above) = ([&b"a"[..], &longest], [&b"n"[..]]);
+        let below = [&b"a"[..], &longest];
+        let above = [&b"n"[..]];
         for direction in [Direction::Ascending, Direction::Descending] {
             let found = |bounds| {
                 let mut found = scan_records(&*view, LEFT, bounds, direction);

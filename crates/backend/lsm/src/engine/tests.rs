@@ -105,7 +105,8 @@ fn the_statistics_follow_the_data_from_memory_to_disk_and_into_the_cache() -> Re
     const BYTES: u64 = 1 << 20;
     let directory = tempfile::tempdir().expect("there is room for a directory");
     let engine = LsmBackend::open(directory.path(), Options::DEFAULT)?;
-    let (mut batch, mut value) = (Batch::new(), vec![0; 1 << 12]);
+    let mut batch = Batch::new();
+    let mut value = vec![0; 1 << 12];
     for key in 0..=u8::MAX {
         fastrand::Rng::with_seed(key.into()).fill(&mut value);
         batch.put(TABLE, vec![key], value.clone());
@@ -118,7 +119,8 @@ fn the_statistics_follow_the_data_from_memory_to_disk_and_into_the_cache() -> Re
     engine.write(batch)?;
     assert_eq!(sizes(), [1, 0, 0]);
     engine.sync()?;
-    let (view, all) = (engine.view(), (Bound::Unbounded, Bound::Unbounded));
+    let view = engine.view();
+    let all = (Bound::Unbounded, Bound::Unbounded);
     view.scan_once(TABLE, all, Direction::Ascending, Projection::Records, &mut |_, _| Step::Next)?;
     assert_eq!(sizes(), [0, 1, 1]);
     view.scan(TABLE, all, Direction::Ascending, Projection::Records, &mut |_, _| Step::Next)?;

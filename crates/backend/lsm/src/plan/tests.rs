@@ -103,10 +103,13 @@ impl SimulatedTree {
 #[test]
 fn merges_terminate_and_keep_the_newest_records() {
     for seed in 0..20 {
-        let (mut tree, mut random) = (SimulatedTree::default(), Rng::with_seed(seed));
+        let mut tree = SimulatedTree::default();
+        let mut random = Rng::with_seed(seed);
         let flush = |tree: &mut SimulatedTree, random: &mut Rng| {
-            let (start, width) = (random.u16(..1000), 1 << random.u8(..11));
-            let (tables, count) = (if random.u8(..8) == 0 { 2 } else { 1 }, 1 << random.u8(..7));
+            let start = random.u16(..1000);
+            let width = 1 << random.u8(..11);
+            let tables = if random.u8(..8) == 0 { 2 } else { 1 };
+            let count = 1 << random.u8(..7);
             tree.flush((0..count).map(|_| {
                 let key = key(random.u8(..tables), (start + random.u16(..width)) % 1000);
                 (key, (random.u8(..4) > 0).then(|| random.u32(..)))

@@ -44,7 +44,8 @@ impl<'a> BlockIter<'a> {
         direction: Direction,
         from: Option<&[u8]>,
     ) -> Result<Self> {
-        let (id, buffer) = ((tree_id, table.id()).into(), BlockReadBuffer::default());
+        let id = (tree_id, table.id()).into();
+        let buffer = BlockReadBuffer::default();
         let mut loader = BlockLoader { table, id, file: None, fills_cache: true, buffer };
         // `tli` is the top-level index.
         let index = IndexBlock::new(loader.load(table.regions.tli, BlockType::Index)?);
@@ -153,7 +154,8 @@ impl BlockReadBuffer {
     /// Returns the bytes of a block, refilling the buffer if necessary. Returns `None` if
     /// read-ahead is not worthwhile, because too few blocks follow.
     fn read(&mut self, file: &File, handle: &BlockHandle) -> Result<Option<&[u8]>> {
-        let (start, end) = (*handle.offset(), end_offset(handle));
+        let start = *handle.offset();
+        let end = end_offset(handle);
         let to_usize =
             |bytes: u64| usize::try_from(bytes).expect("a buffer offset fits into a `usize`");
         if start < self.offset || end > self.offset + self.bytes.len() as u64 {
@@ -246,7 +248,8 @@ mod tests {
     fn read_values(table: &Table, tree_id: TreeId) -> Result<Vec<Vec<u8>>> {
         let mut blocks = BlockIter::open(table, tree_id, Direction::Ascending, None)?;
         blocks.stop_caching();
-        let (mut block, mut values) = (DecodedBlock::default(), Vec::new());
+        let mut block = DecodedBlock::default();
+        let mut values = Vec::new();
         while blocks.next(&mut block)? {
             values.extend((0..block.len()).filter_map(|at| block.record(at).value.map(Vec::from)));
         }

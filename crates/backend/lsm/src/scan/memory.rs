@@ -48,7 +48,8 @@ impl<'a> MemtableCursor<'a> {
 
     /// Moves to the next key that has a visible version.
     pub(super) fn advance(&mut self, bounds: &ScanBounds) {
-        let (memtable, seqno) = (self.memtable, self.seqno);
+        let memtable = self.memtable;
+        let seqno = self.seqno;
         let mut newest_ids = std::iter::from_fn(|| self.next_newest_id(bounds));
         let version = newest_ids.find_map(|newest_id| memtable.visible_version(newest_id, seqno));
         self.current = version.map(|version| memtable.record(version));

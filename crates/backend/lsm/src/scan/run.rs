@@ -37,7 +37,8 @@ impl<'a> RunCursor<'a> {
         if files.is_empty() {
             return Ok(None);
         }
-        let (block, records) = (DecodedBlock::default(), 0..0);
+        let block = DecodedBlock::default();
+        let records = 0..0;
         let mut this = Self {
             tree_id,
             remaining_files: files,
@@ -107,7 +108,8 @@ impl<'a> RunCursor<'a> {
                         Direction::Descending => self.remaining_records.start > 0,
                     };
                     if is_last {
-                        (self.current_file, self.remaining_files) = (None, &[]);
+                        self.current_file = None;
+                        self.remaining_files = &[];
                     }
                     if !self.remaining_records.is_empty() {
                         return Ok(());

@@ -139,7 +139,8 @@ impl SeekingScan {
         if self.direction == Direction::Descending {
             all.reverse();
         }
-        let (mut found, mut target) = (Vec::new(), None::<Vec<u8>>);
+        let mut found = Vec::new();
+        let mut target = None::<Vec<u8>>;
         for (key, value) in all {
             let is_before = target.as_ref().is_some_and(|target| match self.direction {
                 Direction::Ascending => key < target,
@@ -205,7 +206,8 @@ fn the_newest_view_follows_flushes_and_pins_no_old_state() {
     for step in 1..FLUSH_EVERY {
         fixture.write_random_batch(step);
     }
-    let (view, models) = (fixture.tree.view(), fixture.models.clone());
+    let view = fixture.tree.view();
+    let models = fixture.models.clone();
     let before = Arc::downgrade(&view.state());
     fixture.tree.flush().expect("it is flushed");
     assert!(before.upgrade().is_none(), "the view has moved on");

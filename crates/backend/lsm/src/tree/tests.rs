@@ -20,7 +20,8 @@ pub(crate) fn tree_setup(
     spare: impl Fn() -> u64 + Send + Sync + 'static,
 ) -> (Arc<TreeDir>, MergeContext) {
     let space = Arc::new(MergeSpace::new(Box::new(spare)));
-    let (stop, throttle) = (StopFlag::default(), IoThrottle::default());
+    let stop = StopFlag::default();
+    let throttle = IoThrottle::default();
     let cache = Arc::new(lsm_tree::Cache::with_capacity_bytes(1 << 20));
     let dir = TreeDir::new(home::ContentDir::new(path.join("tree")), cache);
     (dir, MergeContext { stop, space, throttle, file_bytes })
@@ -29,7 +30,8 @@ pub(crate) fn tree_setup(
 #[test]
 fn this_tree_and_the_lsm_tree_crate_read_each_others_files() {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
-    let (mut model, mut random) = (BTreeMap::new(), fastrand::Rng::with_seed(1));
+    let mut model = BTreeMap::new();
+    let mut random = fastrand::Rng::with_seed(1);
     let mut change = |model: &mut BTreeMap<Vec<u8>, Vec<u8>>| {
         let key = vec![random.u8(1..=2), random.u8(..)];
         let value = (random.u8(..4) > 0).then(|| vec![random.u8(..); 50]);
@@ -67,7 +69,8 @@ fn this_tree_and_the_lsm_tree_crate_read_each_others_files() {
         for flush in 0..4 {
             let mut batch = Batch::new();
             for (key, value) in (0..100).map(|_| change(&mut model)) {
-                let (table, key) = (TABLES[usize::from(key[0]) - 1], key[1..].to_vec());
+                let table = TABLES[usize::from(key[0]) - 1];
+                let key = key[1..].to_vec();
                 match value {
                     Some(value) => batch.put(table, key, value),
                     None => batch.delete(table, key),
@@ -102,7 +105,9 @@ fn a_merge_keeps_the_redo_file_valid() {
 }
 
 fn content(tree: &LsmTree) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let (view, all, mut found) = (tree.view(), (Bound::Unbounded, Bound::Unbounded), Vec::new());
+    let view = tree.view();
+    let all = (Bound::Unbounded, Bound::Unbounded);
+    let mut found = Vec::new();
     for table in TABLES {
         let mut visit = |key: &[u8], value: &[u8]| {
             assert_eq!(view.get(table, key), Ok(Some(value.to_vec().into())));
@@ -133,6 +138,7 @@ fn appended_values_get_their_own_file_with_suitable_compression() {
     let describe = |file: &SstFile| (file.stats().records, file.metadata.data_block_compression);
     let runs: Vec<Vec<_>> =
         tree.state().runs.iter().map(|run| run.iter().map(describe).collect()).collect();
-    let (plain, compressed) = (CompressionType::None, CompressionType::Lz4);
+    let plain = CompressionType::None;
+    let compressed = CompressionType::Lz4;
     assert_eq!(runs, [vec![(100, plain), (100, compressed)], vec![(1, plain)]]);
 }

@@ -46,7 +46,8 @@ fn read_all(view: &dyn View) -> Result<u32, Fault> {
     for number in 0..RECORDS {
         view.get(TABLE, &key(number))?;
     }
-    let (mut count, all) = (0, (Bound::Unbounded, Bound::Unbounded));
+    let mut count = 0;
+    let all = (Bound::Unbounded, Bound::Unbounded);
     view.scan(TABLE, all, Direction::Ascending, Projection::Records, &mut |_, _| {
         count += 1;
         Step::Next
@@ -87,7 +88,8 @@ fn reported_corrupt_file(directory: &Path) -> PathBuf {
 fn an_intact_file_from_another_engine_is_corrupt() {
     let [(own_dir, own), (_other_dir, other)] = ["own", "other"].map(|value| {
         let temp_dir = tempfile::tempdir().expect("there is room for a directory");
-        let (engine, mut batch) = (open(temp_dir.path()).expect("the engine opens"), Batch::new());
+        let engine = open(temp_dir.path()).expect("the engine opens");
+        let mut batch = Batch::new();
         batch.put(TABLE, key(0), value);
         engine.write(batch).and_then(|()| engine.sync()).expect("it is synced");
         drop(engine);
@@ -239,17 +241,20 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
     }
     write_edge_keys();
     engine.merge_soon();
-    let (mut peak, mut last) = (full, full);
+    let mut peak = full;
+    let mut last = full;
     until("the merges", || {
         let now = bytes();
         if now != last {
             write_edge_keys();
         }
-        (peak, last) = (peak.max(now), now);
+        peak = peak.max(now);
+        last = now;
         now < full * 5 / 8
     });
     assert!(peak < full * 3 / 2, "up to {peak} bytes, and {full} before");
-    let (mut count, all) = (0, (Bound::Unbounded, Bound::Unbounded));
+    let mut count = 0;
+    let all = (Bound::Unbounded, Bound::Unbounded);
     let counted =
         engine.view().scan(TABLE, all, Direction::Ascending, Projection::Keys, &mut |_, _| {
             count += 1;
@@ -262,7 +267,8 @@ fn deleted_records_are_merged_away_a_few_files_at_a_time() {
 fn memory_is_bounded_without_a_sync() {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let engine = open(&temp_dir.path().join("engine")).expect("the engine opens");
-    let (mut peak, mut written) = (0, 0);
+    let mut peak = 0;
+    let mut written = 0;
     for number in 0..20_000_u32 {
         let mut batch = Batch::new();
         batch.put(TABLE, key(number), vec![7; 200]);

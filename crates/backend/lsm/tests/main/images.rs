@@ -33,7 +33,8 @@ fn populated_engine(keys: Range<u32>) -> Result<(TempDir, Box<dyn Backend>), Fau
 }
 
 fn records(view: &dyn View) -> Result<Vec<Vec<u8>>, Fault> {
-    let (mut records, all) = (Vec::new(), (Bound::Unbounded, Bound::Unbounded));
+    let mut records = Vec::new();
+    let all = (Bound::Unbounded, Bound::Unbounded);
     view.scan(TABLE, all, Direction::Ascending, Projection::Records, &mut |key, value| {
         records.push([key, value].concat());
         Step::Next
@@ -59,9 +60,10 @@ fn count_trees(directory: &TempDir) -> usize {
 
 #[test]
 fn an_image_matches_its_view_and_takes_effect_only_on_install() -> Result<(), Fault> {
-    let ((_source, sender), (target, receiver)) =
-        (populated_engine(0..1_000)?, populated_engine(5_000..5_200)?);
-    let (sent, original) = (sender.view(), records(&*receiver.view())?);
+    let (_source, sender) = populated_engine(0..1_000)?;
+    let (target, receiver) = populated_engine(5_000..5_200)?;
+    let sent = sender.view();
+    let original = records(&*receiver.view())?;
     write_keys(&*sender, 1_000..1_500)?;
     sender.defragment()?;
     let image = stage_image(&*receiver, &chunks(&*sent)?)?;
@@ -75,8 +77,8 @@ fn an_image_matches_its_view_and_takes_effect_only_on_install() -> Result<(), Fa
 
 #[test]
 fn writes_and_merges_continue_on_the_image_that_is_installed_last() -> Result<(), Fault> {
-    let ((_source, sender), (_target, receiver)) =
-        (populated_engine(0..1_000)?, populated_engine(5_000..5_200)?);
+    let (_source, sender) = populated_engine(0..1_000)?;
+    let (_target, receiver) = populated_engine(5_000..5_200)?;
     let image = stage_image(&*receiver, &chunks(&*sender.view())?)?;
     stage_image(&*receiver, &[])?.install()?;
     image.install()?;
@@ -90,13 +92,15 @@ fn writes_and_merges_continue_on_the_image_that_is_installed_last() -> Result<()
 
 #[test]
 fn a_corrupt_image_is_rejected_and_leaves_no_files() -> Result<(), Fault> {
-    let ((_source, sender), (target, receiver)) =
-        (populated_engine(0..300)?, populated_engine(5_000..5_200)?);
-    let (intact, original) = (chunks(&*sender.view())?, records(&*receiver.view())?);
+    let (_source, sender) = populated_engine(0..300)?;
+    let (target, receiver) = populated_engine(5_000..5_200)?;
+    let intact = chunks(&*sender.view())?;
+    let original = records(&*receiver.view())?;
     let is_corrupt =
         |it: &[Bytes]| matches!(stage_image(&*receiver, it), Err(Fault::Corrupt { .. }));
     for position in 0..intact.len() {
-        let (mut damaged, mut chunk) = (intact.clone(), intact[position].to_vec());
+        let mut damaged = intact.clone();
+        let mut chunk = intact[position].to_vec();
         chunk[intact[position].len() / 2] ^= 1;
         damaged[position] = chunk.into();
         assert!(is_corrupt(&damaged), "chunk {position}");
@@ -112,7 +116,8 @@ fn a_corrupt_image_is_rejected_and_leaves_no_files() -> Result<(), Fault> {
 /// Creates an engine with 600 kB of incompressible data, which is only in memory.
 fn engine_with_one_large_batch() -> Result<(TempDir, LsmBackend), Fault> {
     let directory = TempDir::new().expect("there is room for a directory");
-    let (engine, mut batch) = (LsmBackend::open(directory.path(), Options::DEFAULT)?, Batch::new());
+    let engine = LsmBackend::open(directory.path(), Options::DEFAULT)?;
+    let mut batch = Batch::new();
     for key in 0..200 {
         let mut value = vec![0; 3_000];
         fastrand::Rng::with_seed(key.into()).fill(&mut value);
@@ -123,11 +128,12 @@ fn engine_with_one_large_batch() -> Result<(TempDir, LsmBackend), Fault> {
 
 #[test]
 fn large_files_and_memtables_are_sent_in_several_chunks() -> Result<(), Fault> {
-    let ((_source, sender), (_target, receiver)) =
-        (engine_with_one_large_batch()?, populated_engine(0..20)?);
+    let (_source, sender) = engine_with_one_large_batch()?;
+    let (_target, receiver) = populated_engine(0..20)?;
     // The first byte of a chunk tells changes (2) from a file's header (0) and its data (1).
     for kinds in [&[2, 2, 2][..], &[0, 1, 1, 1]] {
-        let (view, chunks) = (sender.view(), chunks(&*sender.view())?);
+        let view = sender.view();
+        let chunks = chunks(&*sender.view())?;
         assert_eq!(Vec::from_iter(chunks.iter().map(|chunk| chunk[0])), kinds);
         let announced = view.read_image().expect("the engine has images").bytes();
         assert!((600_000..630_000).contains(&announced), "{announced} bytes");

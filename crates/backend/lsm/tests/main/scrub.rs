@@ -11,7 +11,8 @@ const TABLE: Table = Table { id: 1, name: "one" };
 
 /// Writes and flushes an incompressible value that takes several steps to scrub.
 fn write_value(engine: &dyn Backend, seed: u64) -> Result<(), Fault> {
-    let (mut batch, mut value) = (Batch::new(), vec![0; 600_000]);
+    let mut batch = Batch::new();
+    let mut value = vec![0; 600_000];
     fastrand::Rng::with_seed(seed).fill(&mut value);
     batch.put(TABLE, "key", value);
     engine.write(batch)?;
@@ -37,7 +38,8 @@ fn scrub(engine: &dyn Backend) -> Result<u64, Fault> {
 
 #[test]
 fn a_scrub_detects_the_valid_file_of_another_engine_and_a_missing_file() -> Result<(), Fault> {
-    let ((own, engine), (other, _other_engine)) = (engine_with_value(1)?, engine_with_value(2)?);
+    let (own, engine) = engine_with_value(1)?;
+    let (other, _other_engine) = engine_with_value(2)?;
     let file = only_file(own.path());
     for _ in 0..2 {
         assert_eq!(scrub(&engine)?, fs::metadata(&file).expect("it exists").len());

@@ -254,7 +254,8 @@ fn numbered_batch(number: u32) -> Batch {
 /// Writes until the power fails. Returns the numbers of the last synced batch and the last
 /// attempted one.
 fn write_until_power_fails(engine: &RedbBackend) -> (u32, u32) {
-    let (mut synced, mut number) = (0, 0_u32);
+    let mut synced = 0;
+    let mut number = 0_u32;
     loop {
         number += 1;
         if engine.write(numbered_batch(number)).is_err() {
@@ -274,7 +275,8 @@ fn count(engine: &RedbBackend) -> u32 {
     let view = engine.view();
     let found = view.get(COUNT, b"count").expect("it is readable");
     let count = found.map_or(0, |bytes| u32::from_be_bytes((*bytes).try_into().expect("four")));
-    let (mut seen, all) = (0_u32, (Bound::Unbounded, Bound::Unbounded));
+    let mut seen = 0_u32;
+    let all = (Bound::Unbounded, Bound::Unbounded);
     view.scan(HISTORY, all, Direction::Ascending, Projection::Records, &mut |key, value| {
         seen += 1;
         assert_eq!(key, seen.to_be_bytes());

@@ -63,7 +63,8 @@ fn a_bit_flip_anywhere_in_a_page_is_detected() {
 #[test]
 fn a_page_at_the_wrong_offset_is_corruption() {
     let file = populated_file();
-    let (from, to) = (frame_offset(2) as usize, frame_offset(3) as usize);
+    let from = frame_offset(2) as usize;
+    let to = frame_offset(3) as usize;
     change(&file, |bytes| bytes.copy_within(from..from + FRAME_BYTES, to));
     let pages = open(&file).expect("the header is whole");
     let mut out = vec![0; PAGE_BYTES];

@@ -202,8 +202,8 @@ fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
 fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, String)>, Error> {
     const ACCESS_KEY_VARIABLES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
     let required = |name| options.first_header_safe(&[name])?.ok_or_else(|| missing_setting(name));
-    let (regional_sts_url, empty_file) =
-        (format!("https://sts.{region}.amazonaws.com"), "/dev/null");
+    let regional_sts_url = format!("https://sts.{region}.amazonaws.com");
+    let empty_file = "/dev/null";
     let settings = if ACCESS_KEY_VARIABLES.iter().any(|name| options.unchecked(name).is_some()) {
         vec![
             (Key::AccessKeyId, Some(required(ACCESS_KEY_VARIABLES[0])?)),

@@ -289,7 +289,8 @@ async fn a_lease_keep_alive_fails_over_within_a_second() {
 #[tokio::test(start_paused = true)]
 async fn a_proxied_stream_ends_when_its_member_freezes() {
     let ([frozen, _other], client) = cluster();
-    let (remote, caller) = (client.remote(), Caller::default());
+    let remote = client.remote();
+    let caller = Caller::default();
     let requests: Messages<WatchRequest> = Box::pin(stream::pending());
     let mut responses = remote.watch.watch(&caller, requests).await.unwrap();
     timeout(MINUTE, responses.next()).await.unwrap_err();

@@ -77,7 +77,8 @@ pub(super) fn spawn(
     let (sender, receiver) = mpsc::unbounded_channel();
     // The session holds only a weak sender, because a strong one would keep it running forever.
     let commands = sender.downgrade();
-    let (pool, tokens) = (Arc::clone(pool), Arc::clone(tokens));
+    let pool = Arc::clone(pool);
+    let tokens = Arc::clone(tokens);
     tokio::spawn(WatchMultiplexer::new(pool, tokens, require_leader, commands).run(receiver));
     sender
 }
@@ -252,7 +253,8 @@ impl WatchMultiplexer {
         // then resumes the watches elsewhere.
         caller.moves_streams = self.pool.member_count() > 1;
         caller.wants_resume_points = true;
-        let (member_index, failover) = (member.index, self.pool.failover_signal(&member));
+        let member_index = member.index;
+        let failover = self.pool.failover_signal(&member);
         let tokens = Arc::clone(&self.tokens);
         let opening = Box::pin(async move {
             let token = tokens.get(None).await?;

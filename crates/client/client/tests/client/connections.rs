@@ -88,11 +88,13 @@ async fn calls_fail_over_from_a_frozen_member_before_the_connect_timeout() {
         let connect_timeout = Duration::from_secs(86_400);
         Client::new(Options { connect_timeout, ..options(endpoints) }).expect("these are endpoints")
     };
-    let (writer, remote) = (client(), client().remote());
+    let writer = client();
+    let remote = client().remote();
     put(writer).await;
     assert_eq!(member.methods(), ["put"]);
 
-    let (request, caller) = (LeaseKeepAliveRequest { id: 7 }, Caller::default());
+    let request = LeaseKeepAliveRequest { id: 7 };
+    let caller = Caller::default();
     let requests = Box::pin(stream::iter([Ok(request)]));
     let _responses = remote.lease.lease_keep_alive(&caller, requests).await.expect("it is opened");
     assert_eq!(member.keep_alive_stream().await.request().await.id, 7);

@@ -302,7 +302,8 @@ fn hand_to_test<Q, A: Send + 'static, B: 'static>(
     to: &mpsc::UnboundedSender<MockStream<Q, A>>,
     convert: impl Fn(A) -> B + Send + Copy + 'static,
 ) -> Response<BoxedResponses<B>> {
-    let (leader_required, token) = (leader_required(&request), token(&request));
+    let leader_required = leader_required(&request);
+    let token = token(&request);
     let (responses, mut receiver) = mpsc::unbounded_channel::<Result<A, Status>>();
     // The receiver is gone if the test does not wait for further streams.
     drop(to.send(MockStream { requests: request.into_inner(), responses, leader_required, token }));

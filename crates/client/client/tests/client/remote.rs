@@ -62,7 +62,8 @@ async fn a_members_status_is_forwarded_and_a_write_is_not_retried() {
     for code in [Code::Unavailable, Code::DeadlineExceeded, Code::PermissionDenied] {
         let (members, client) = cluster::<2>();
         members[0].push_reply(ScriptedReply::Reject(Status::new(code, "the member's text")));
-        let (remote, caller) = (client.remote(), Caller::default());
+        let remote = client.remote();
+        let caller = Caller::default();
         let status = remote.kv.put(&caller, PutRequest::default()).await.unwrap_err();
         assert_eq!((status.code(), status.message()), (code, "the member's text"));
         assert_eq!(members[1].methods(), [""; 0]);
@@ -76,7 +77,8 @@ async fn a_read_is_retried_and_its_records_stay_encoded() {
     let range_response = RangeResponse { kvs: vec![record.clone()], ..RangeResponse::default() };
     members[0].push_reply(ScriptedReply::Abort);
     members[1].push_reply(ScriptedReply::Message(range_response.encode_to_vec()));
-    let (remote, caller) = (client.remote(), Caller::default());
+    let remote = client.remote();
+    let caller = Caller::default();
     let range = remote.kv.range_spliced(&caller, RangeRequest::default()).await.unwrap();
     assert_eq!(range.first.kvs.last(), Some(&record.encode_to_vec()[..]));
 }
@@ -121,7 +123,8 @@ async fn a_lock_waits_for_longer_than_the_timeout() {
     member.push_reply(ScriptedReply::Hang);
     let remote = client.with_timeout(Some(HOUR)).remote();
     let lock = tokio::spawn({
-        let (remote, caller) = (remote.clone(), Caller::default());
+        let remote = remote.clone();
+        let caller = Caller::default();
         async move { remote.lock.lock(&caller, LockRequest::default()).await }
     });
     until_called(&member).await;
@@ -135,7 +138,8 @@ async fn a_lock_waits_for_longer_than_the_timeout() {
 #[tokio::test]
 async fn an_open_stream_has_no_timeout() {
     let ([member], client) = cluster();
-    let (remote, caller) = (client.remote(), Caller::default());
+    let remote = client.remote();
+    let caller = Caller::default();
     let chunks = remote.kv.range_stream(&caller, RangeRequest::default()).await.unwrap();
     assert_eq!(soon(chunks.count()).await, 2);
     assert!(!member.calls()[0].has_timeout);
@@ -149,7 +153,8 @@ async fn a_stream_skips_a_stopped_member_and_ends_when_its_own_member_stops() {
     let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
     let request_union = Some(RequestUnion::CreateRequest(create.clone()));
     sender.send(Ok(WatchRequest { request_union })).unwrap();
-    let (remote, caller) = (client.remote(), Caller::default());
+    let remote = client.remote();
+    let caller = Caller::default();
     let mut responses = soon(remote.watch.watch(&caller, requests)).await.unwrap();
     let mut stream = member.watch_stream().await;
     assert_eq!(stream.accept_create(3, 7).await, create);
@@ -165,7 +170,8 @@ async fn a_stream_skips_a_stopped_member_and_ends_when_its_own_member_stops() {
 async fn an_error_in_the_request_stream_ends_the_call() {
     let ([_member], client) = cluster();
     let (sender, requests) = requests::<LeaseKeepAliveRequest>();
-    let (remote, caller) = (client.remote(), Caller::default());
+    let remote = client.remote();
+    let caller = Caller::default();
     let mut responses = soon(remote.lease.lease_keep_alive(&caller, requests)).await.unwrap();
     sender.send(Err(Status::invalid_argument("malformed"))).unwrap();
     assert_eq!(soon(responses.next()).await.unwrap().unwrap_err().message(), "malformed");
@@ -176,7 +182,8 @@ async fn an_error_in_the_request_stream_ends_the_call() {
 async fn dropping_the_response_stream_cancels_the_call() {
     let ([mut member], client) = cluster();
     let (sender, requests) = requests::<WatchRequest>();
-    let (remote, caller) = (client.remote(), Caller::default());
+    let remote = client.remote();
+    let caller = Caller::default();
     let responses = soon(remote.watch.watch(&caller, requests)).await.unwrap();
     let stream = member.watch_stream().await;
     drop(responses);

@@ -80,7 +80,8 @@ async fn a_progress_request_waits_until_all_watches_are_created() {
     let ([mut member], client) = cluster();
     let (mut a, mut stream) = start_watch(&client, &mut member, Watch::new("a")).await;
     let (b, c, ()) = tokio::join!(client.watch(Watch::new("b")), client.watch(Watch::new("c")), {
-        let (client, stream) = (&client, &mut stream);
+        let client = &client;
+        let stream = &mut stream;
         async move {
             client.request_progress();
             for _ in 0..2 {
@@ -190,7 +191,8 @@ async fn watches_share_a_stream_and_a_rejected_one_does_not_affect_the_others() 
     );
     let reason = "mvcc: watcher range is empty".to_owned();
     assert_eq!(b.unwrap_err(), Error::WatchCanceled { reason });
-    let (mut a, mut c) = (a.unwrap(), c.unwrap());
+    let mut a = a.unwrap();
+    let mut c = c.unwrap();
     stream.respond(events(1, [11]));
     stream.respond(events(0, [12]));
     assert_eq!(revisions(&next(&mut a).await.unwrap()), [12]);

@@ -207,8 +207,8 @@ pub async fn sample_cluster(access: &ClusterAccess) -> Result<ClusterSample, Err
         members.push(SampledMember::from_list_entry(listed).with_sample(result));
     }
     members.sort_by_key(|member| (member.name.is_empty(), member.name.clone(), member.id));
-    let (cluster_id, answered_by) =
-        (format!("{:x}", header.cluster_id), MemberId(header.member_id));
+    let cluster_id = format!("{:x}", header.cluster_id);
+    let answered_by = MemberId(header.member_id);
     Ok(ClusterSample { time_ms, cluster_id, answered_by, ..ClusterSample::default() }
         .with_members(members))
 }
@@ -219,7 +219,8 @@ impl ClusterSample {
         let time_ms = now_ms();
         let requests: Vec<_> = self.members.iter().map(|member| member.resample(access)).collect();
         let members = join_all(requests).await;
-        let (cluster_id, answered_by) = (self.cluster_id.clone(), self.answered_by);
+        let cluster_id = self.cluster_id.clone();
+        let answered_by = self.answered_by;
         let has_journal = self.has_journal;
         Self { time_ms, cluster_id, answered_by, has_journal, ..Self::default() }
             .with_members(members)
@@ -364,8 +365,8 @@ impl SampledMember {
                     return Self { state: MemberState::Down, problem: Some(reason), ..listed };
                 }
             };
-        let (counters_problem, metrics) =
-            (metrics.as_ref().err().map(ToString::to_string), metrics.ok());
+        let counters_problem = metrics.as_ref().err().map(ToString::to_string);
+        let metrics = metrics.ok();
         let implementation = metrics.as_ref().map(|metrics| {
             if metrics.is_from_etcdd() { Implementation::Etcdd } else { Implementation::Etcd }
         });
@@ -436,7 +437,8 @@ fn mark_disconnected(members: &mut [SampledMember]) {
     let is_leader = |candidate: &&SampledMember| {
         candidate.status.as_ref().is_some_and(|status| status.leader == Some(candidate.id))
     };
-    let (is_local, observer) = (local.is_some(), local.or(members.iter().find(is_leader)).cloned());
+    let is_local = local.is_some();
+    let observer = local.or(members.iter().find(is_leader)).cloned();
     let Some(SampledMember { name, metrics: Some(metrics), .. }) = observer else { return };
     for member in members.iter_mut().filter(|member| member.state == MemberState::Unknown) {
         let connection_count =
@@ -485,8 +487,8 @@ mod tests {
                     etcd_network_active_peers{Remote=\"3\"} 0\n";
         let mut members =
             [1, 2, 3].map(|id| SampledMember { id: MemberId(id), ..SampledMember::default() });
-        (members[0].state, members[0].metrics) =
-            (MemberState::Up, Some(ScrapedMetrics::parse(text)));
+        members[0].state = MemberState::Up;
+        members[0].metrics = Some(ScrapedMetrics::parse(text));
         mark_disconnected(&mut members);
         assert_eq!(members.each_ref().map(|member| member.is_connected), [false, true, false]);
         let states = members.map(|member| member.state);

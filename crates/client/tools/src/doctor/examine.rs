@@ -238,7 +238,8 @@ async fn fetch_hashes(
     bytes_max: u64,
 ) -> Vec<(MemberId, Result<KvHash, QueryError>)> {
     let revision = common_revision(first_sample, latest);
-    let (mut ids, mut requests) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut requests = Vec::new();
     for member in &latest.members {
         if let Some(member_client) = member.member_client.as_ref().filter(|_| member.can_serve()) {
             ids.push(member.id);

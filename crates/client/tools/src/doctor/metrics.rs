@@ -174,7 +174,8 @@ impl ScrapedMetrics {
         }
         let total =
             |suffix: &str| matching(suffix).iter().map(|candidate| candidate.value).sum::<f64>();
-        let (count, sum) = (total("count") as u64, total("sum"));
+        let count = total("count") as u64;
+        let sum = total("sum");
         (!buckets.is_empty()).then_some(DurationHistogram { buckets, count, sum })
     }
 }
@@ -216,7 +217,8 @@ fn parse_line(line: &str) -> Option<(&str, Series)> {
 
 /// Unescapes `text` up to the closing quote. Returns the value and the text after that quote.
 fn unquote(text: &str) -> Option<(String, &str)> {
-    let (mut value, mut characters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut characters = text.chars();
     loop {
         match characters.next()? {
             '"' => return Some((value, characters.as_str())),

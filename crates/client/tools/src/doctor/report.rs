@@ -195,8 +195,10 @@ impl DoctorReport {
 
 impl Finding {
     pub(super) fn new(id: Check, severity: Severity, summary: impl Into<String>) -> Self {
-        let (members, evidence) = (Vec::new(), Vec::new());
-        let (advice, command) = (String::new(), String::new());
+        let members = Vec::new();
+        let evidence = Vec::new();
+        let advice = String::new();
+        let command = String::new();
         Self { id, severity, summary: summary.into(), members, evidence, advice, command }
     }
 

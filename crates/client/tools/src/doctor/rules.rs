@@ -21,7 +21,8 @@ use super::options::DoctorOptions;
 use super::report::DoctorReport;
 
 pub(super) fn build_report(evidence: Evidence, options: &DoctorOptions) -> DoctorReport {
-    let (mut report, thresholds) = (DoctorReport::default(), &options.thresholds);
+    let mut report = DoctorReport::default();
+    let thresholds = &options.thresholds;
     members::check(&evidence, thresholds, &mut report);
     timing::check(&evidence, thresholds, &mut report);
     agreement::check(&evidence, &mut report);

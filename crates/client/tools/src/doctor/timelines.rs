@@ -35,7 +35,8 @@ pub(super) async fn observed_conflicts(
 ) -> TimelinesByMember {
     let mut sides = Vec::new();
     for (member, status) in sample.running_members() {
-        let (location, has_leader) = (member.peer_urls.join(","), status.leader.is_some());
+        let location = member.peer_urls.join(",");
+        let has_leader = status.leader.is_some();
         let side = member
             .metrics
             .as_ref()
@@ -50,8 +51,8 @@ pub(super) async fn observed_conflicts(
         Vec::from_iter(extra_endpoints.iter().map(|url| access.sample_at(Some(url.clone()))));
     for (url, endpoint_sample) in extra_endpoints.into_iter().zip(join_all(requests).await) {
         let Ok(endpoint_sample) = endpoint_sample else { continue };
-        let (header, has_leader) =
-            (endpoint_sample.status.header.unwrap_or_default(), endpoint_sample.status.leader != 0);
+        let header = endpoint_sample.status.header.unwrap_or_default();
+        let has_leader = endpoint_sample.status.leader != 0;
         let side = endpoint_sample
             .metrics
             .ok()

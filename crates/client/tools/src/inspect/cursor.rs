@@ -113,7 +113,8 @@ impl RevisionView {
         (scope, prefix): (KeyScope, &Bytes),
         revision: i64,
     ) -> Result<Self, KeyReadError> {
-        let (client, is_current) = (client.waiting_at_rate_limit(), revision == 0);
+        let client = client.waiting_at_rate_limit();
+        let is_current = revision == 0;
         let mut view = Self { client, name, revision, is_current, scope, cluster_id: 0 };
         // At an old revision, probe only one key, because counting a whole prefix can take seconds.
         let first_key = if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix.clone() };
@@ -150,7 +151,8 @@ impl RevisionView {
 
     /// Returns a cursor positioned before the first key under `prefix`.
     pub(super) fn cursor(&self, prefix: &Bytes) -> KeyCursor<'_> {
-        let (start, prefix) = (Some(prefix.clone()), prefix.clone());
+        let start = Some(prefix.clone());
+        let prefix = prefix.clone();
         KeyCursor {
             view: self,
             page: VecDeque::new(),
@@ -176,7 +178,8 @@ impl RevisionView {
     async fn streamed_page(&self, keys: Keys) -> Option<RangeResponse> {
         let mut stream =
             self.client.get_stream(Get::new(keys).revision(self.revision)).await.ok()?;
-        let (mut page, mut bytes) = (RangeResponse::default(), 0);
+        let mut page = RangeResponse::default();
+        let mut bytes = 0;
         while bytes < STREAMED_PAGE_BYTES
             && let Ok(chunk) = stream.next().await
         {
@@ -207,7 +210,8 @@ impl KeyCursor<'_> {
             };
             let is_unbounded = self.prefix.is_empty() && !self.needs_explicit_range_end;
             if kvs.is_empty() && is_unbounded && start < char::MAX.to_string() {
-                (self.next_start, self.needs_explicit_range_end) = (Some(start), true);
+                self.next_start = Some(start);
+                self.needs_explicit_range_end = true;
                 continue;
             }
             let last = kvs.last().filter(|_| more);

@@ -147,7 +147,8 @@ async fn written_keys(mut views: [&RevisionView; 2], prefix: &Bytes) -> Option<B
     if key_count < SCANNED_KEYS_MIN + (later.revision() - earlier.revision()) {
         return None;
     }
-    let (mut written, mut gets_left) = (BTreeSet::new(), key_count / SCANNED_KEYS_PER_GET);
+    let mut written = BTreeSet::new();
+    let mut gets_left = key_count / SCANNED_KEYS_PER_GET;
     let history = KeyHistory::new(later, prefix, earlier.revision() + 1);
     let result = history.list(|item| match item {
         HistoryItem::Put(record) | HistoryItem::Delete(record) if gets_left > 0 => {

@@ -107,7 +107,8 @@ async fn scan_key_names(
     wanted: &EncryptionKeyName,
 ) -> Result<BTreeSet<EncryptionKeyName>, KeyReadError> {
     let view = RevisionView::open(client.clone(), "the cluster".to_owned(), prefix, 0).await?;
-    let (mut records, mut key_names) = (view.scan(prefix), BTreeSet::new());
+    let mut records = view.scan(prefix);
+    let mut key_names = BTreeSet::new();
     while !key_names.contains(wanted)
         && let Some(record) = records.next().await?
     {
@@ -127,7 +128,8 @@ fn encryption_key_name(value: &[u8]) -> EncryptionKeyName {
 /// Returns the prefix of a key's resource type. For a custom resource, this includes the API group,
 /// which is recognized by its dot.
 fn resource_prefix(key: &[u8]) -> Bytes {
-    let (root, prefix) = (first_segments(key, 1), first_segments(key, 2));
+    let root = first_segments(key, 1);
+    let prefix = first_segments(key, 2);
     if prefix[root.len()..].contains(&b'.') { first_segments(key, 3) } else { prefix }
 }
 

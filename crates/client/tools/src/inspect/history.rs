@@ -78,7 +78,8 @@ impl<'a> KeyHistory<'a> {
         &self,
         mut visit: impl FnMut(HistoryItem) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (mut start_revision, end_revision) = (self.first_revision, self.view.revision());
+        let mut start_revision = self.first_revision;
+        let end_revision = self.view.revision();
         if start_revision > end_revision {
             return Ok(());
         }

@@ -79,9 +79,12 @@ impl CheckedInput {
     pub fn read(input: impl BufRead, record_bytes_max: usize) -> Result<Self, ImportError> {
         let mut lines = RecordReader::new(input, record_bytes_max);
         let mut copy = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
-        let (mut invalid, mut previous_key, mut is_sorted, mut last_copied_line) =
-            (Vec::new(), Bytes::new(), true, 0);
-        let (mut kubernetes_object_count, mut encryption_keys) = (0, EncryptionKeys::default());
+        let mut invalid = Vec::new();
+        let mut previous_key = Bytes::new();
+        let mut is_sorted = true;
+        let mut last_copied_line = 0;
+        let mut kubernetes_object_count = 0;
+        let mut encryption_keys = EncryptionKeys::default();
         let mut newest_export = None;
         while invalid.len() < INVALID_LINES_MAX
             && let Some(outcome) = lines.next()?
@@ -92,8 +95,8 @@ impl CheckedInput {
                     encryption_keys.add(&record.key, &record.value);
                     let export = record.revision.map(|revision| (revision, record.key.clone()));
                     newest_export = newest_export.max(export);
-                    (is_sorted, previous_key) =
-                        (is_sorted && previous_key < record.key, record.key);
+                    is_sorted = is_sorted && previous_key < record.key;
+                    previous_key = record.key;
                 }
                 Err(error) => invalid.push(error),
             }
@@ -144,7 +147,8 @@ impl CheckedInput {
     /// Fails if a key occurs twice, because a key with two values would be rewritten on every run.
     /// This holds all keys in memory, so it runs only for unsorted input.
     fn reject_duplicate_keys(&mut self) -> Result<(), ImportError> {
-        let (mut lines, mut seen) = (self.lines()?, HashMap::new());
+        let mut lines = self.lines()?;
+        let mut seen = HashMap::new();
         while let Some(record) = lines.next()? {
             if let Some(first_line) = seen.insert(record?.key, lines.line_number) {
                 let problem = LineProblem::DuplicateKey(first_line);
@@ -203,7 +207,9 @@ struct Importer<'a> {
 
 impl Importer<'_> {
     async fn write_lines(&mut self, input: &mut CheckedInput) -> Result<(), ImportError> {
-        let (mut lines, mut batch, mut bytes) = (input.lines()?, Vec::new(), 0);
+        let mut lines = input.lines()?;
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(record) = lines.next()? {
             let mut record = record?;
             record.lease.take_if(|_| self.options.ignores_leases);
@@ -217,7 +223,8 @@ impl Importer<'_> {
             }
             if batch.len() == BATCH_KEYS_MAX || bytes + record.size() > BATCH_BYTES_MAX {
                 self.write(&batch).await?;
-                (batch, bytes) = (Vec::new(), 0);
+                batch = Vec::new();
+                bytes = 0;
             }
             bytes += record.size();
             batch.push((lines.line_number, record));
@@ -271,8 +278,10 @@ impl Importer<'_> {
         let keeps_existing = self.options.keeps_existing;
         let reads = batch.iter().map(|(_, record)| Get::new(record.key.clone()).into());
         let responses = self.client.txn(Txn::new().then(reads)).await?.responses;
-        let (mut stats, mut leases) = (self.stats, BTreeSet::new());
-        let (mut guards, mut puts) = (Vec::new(), Vec::new());
+        let mut stats = self.stats;
+        let mut leases = BTreeSet::new();
+        let mut guards = Vec::new();
+        let mut puts = Vec::new();
         for ((_, ExportRecord { key, value, lease, .. }), response) in batch.iter().zip(&responses)
         {
             let lease_id = lease.map_or(0, |lease| lease.id);

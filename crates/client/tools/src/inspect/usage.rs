@@ -185,8 +185,10 @@ impl UsageWalk<'_> {
         prefix: &Bytes,
         depth: u64,
     ) -> Result<Vec<UsageEntry>, KeyReadError> {
-        let (view, separator) = (self.view, self.options.separator);
-        let (mut cursor, mut entries) = (view.cursor(prefix), Vec::new());
+        let view = self.view;
+        let separator = self.options.separator;
+        let mut cursor = view.cursor(prefix);
+        let mut entries = Vec::new();
         while let Some(record) = cursor.next().await? {
             // Copy the key, because a slice would keep its whole page in memory.
             let key = Bytes::copy_from_slice(&record.key);
@@ -266,7 +268,8 @@ impl UsageWalk<'_> {
                 return Ok(UsageSize { keys, bytes: 0, accuracy: Accuracy::Unknown });
             }
         }
-        let (mut cursor, mut sum) = (view.cursor(prefix), UsageSize::default());
+        let mut cursor = view.cursor(prefix);
+        let mut sum = UsageSize::default();
         cursor.seek(start.clone());
         while let Some(record) = cursor.next().await? {
             sum = sum.plus(UsageSize::single_key(record_size(&record)));

@@ -81,7 +81,8 @@ async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions)
     let v2 = match member.connection.as_ref().filter(|_| may_serve_v2) {
         None => V2Keys::NotServed,
         Some(connection) => {
-            let (tls, timeout) = (options.tls.as_ref(), options.http_timeout);
+            let tls = options.tls.as_ref();
+            let timeout = options.http_timeout;
             parse_v2_listing(
                 http_client::get(&connection.endpoint, "/v2/keys?recursive=true", tls, timeout)
                     .await,
@@ -90,7 +91,8 @@ async fn collect_member_facts(member: &InventoryEntry, options: &MigrateOptions)
     };
     let metrics = match &member.connection {
         Some(connection) => {
-            let (tls, timeout) = (options.tls.as_ref(), options.http_timeout);
+            let tls = options.tls.as_ref();
+            let timeout = options.http_timeout;
             http_client::get(&connection.endpoint, "/metrics", tls, timeout).await.and_then(
                 |(code, text)| {
                     if code.is_success() {

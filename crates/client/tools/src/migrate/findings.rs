@@ -188,7 +188,8 @@ fn check_health(members: &[MemberFacts]) -> Vec<MigrationFinding> {
 }
 
 fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
-    let (mut findings, mut versions) = (Vec::new(), BTreeSet::<[u16; 2]>::new());
+    let mut findings = Vec::new();
+    let mut versions = BTreeSet::<[u16; 2]>::new();
     for member in facts
         .members
         .iter()
@@ -377,7 +378,8 @@ fn check_peer_urls(members: &[MemberFacts]) -> Vec<MigrationFinding> {
         let urls = &member.list_entry.peer_urls;
         let is_usable = Urls::parse(urls).is_ok_and(|urls| !urls.iter().any(Url::is_quic));
         (!is_usable).then(|| {
-            let (name, id) = (member.display_name(), member.list_entry.id);
+            let name = member.display_name();
+            let id = member.list_entry.id;
             problem(format!(
                 "{name} has the peer URLs {urls:?}: run `etcdctl member update {id:x} \
                  --peer-urls=URL`"

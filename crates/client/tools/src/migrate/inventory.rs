@@ -210,8 +210,8 @@ impl ClusterInventory {
                     member.software = MemberSoftware::from_proto(reported);
                 }
             }
-            (self.etcdd_member, self.joinable_etcd_version) =
-                (Some(connection), migration.open_for);
+            self.etcdd_member = Some(connection);
+            self.joinable_etcd_version = migration.open_for;
             return Ok(());
         }
         last_error.map_or(Ok(()), |error| Err(error.into()))

@@ -128,7 +128,8 @@ impl MigrationProgress {
             return format!("repeat this command before you change a member: {reason}");
         }
         if let Some(learner) = members.iter().find(|member| member.is_learner) {
-            let (name, id) = (learner.display_name(), learner.id);
+            let name = learner.display_name();
+            let id = learner.id;
             return format!("make {name} a voter: `etcdctl member promote {id:x}`");
         }
         self.next_replacement()
@@ -195,7 +196,8 @@ impl MigrationProgress {
                     .is_some_and(|candidate| candidate.status.leader == id),
             }
         });
-        let (revision, etcdctl_flags) = (hashes.revision, inventory.etcdctl_flags.clone());
+        let revision = hashes.revision;
+        let etcdctl_flags = inventory.etcdctl_flags.clone();
         Ok(Self {
             state,
             revision,
@@ -284,8 +286,8 @@ mod tests {
             is_leader: id == 1,
         };
         let state = MigrationState::Mixed("3.6".to_owned());
-        let (members, etcdctl_flags) =
-            ((1..=3).map(member).collect(), vec!["--endpoints=a".to_owned()]);
+        let members = (1..=3).map(member).collect();
+        let etcdctl_flags = vec!["--endpoints=a".to_owned()];
         MigrationProgress {
             state,
             revision: 9,

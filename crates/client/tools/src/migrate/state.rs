@@ -64,8 +64,8 @@ pub(super) async fn find_differences(
     // Read the revisions and leases three times. By the second round, every member must have
     // reached the newest revision of the first.
     let first_round = query_voters(&voters, fetch_leases).await?;
-    let (second_round, third_round) =
-        (query_voters(&voters, fetch_leases).await?, query_voters(&voters, fetch_leases).await?);
+    let second_round = query_voters(&voters, fetch_leases).await?;
+    let third_round = query_voters(&voters, fetch_leases).await?;
     let newest = first_round.iter().map(|(revision, _)| *revision).max();
     let is_current: Vec<_> =
         second_round.iter().map(|(revision, _)| Some(*revision) >= newest).collect();
@@ -155,7 +155,8 @@ async fn fetch_leases(client: &Client) -> Result<(i64, BTreeSet<i64>), Error> {
 
 async fn fetch_auth_state(client: &Client, supports_auth_status: bool) -> Result<AuthState, Error> {
     let status = if supports_auth_status { Some(client.auth_status().await?) } else { None };
-    let (mut users, mut roles) = (BTreeMap::new(), BTreeMap::new());
+    let mut users = BTreeMap::new();
+    let mut roles = BTreeMap::new();
     for names in client.users().await?.users.chunks(CONCURRENT_READS_MAX) {
         let responses = try_join_all(names.iter().map(|name| client.user(name))).await?;
         users.extend(names.iter().cloned().zip(responses.into_iter().map(|user| user.roles)));

@@ -15,7 +15,8 @@ use crate::{Config, ReadPolicy, Start};
 /// Panics if `start` or `config` is inconsistent.
 #[must_use]
 pub fn first_state(config: &Config, start: &Start) -> HardState {
-    let (head, last) = (start.marker.position, start.last);
+    let head = start.marker.position;
+    let last = start.last;
     // The stored commit index may lag, because a write that changes only the commit index is not
     // synced. The engine applies only committed entries, so its applied index is a lower bound too.
     let commit = start.hard_state.commit.max(start.applied);

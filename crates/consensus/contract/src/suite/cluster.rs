@@ -137,7 +137,8 @@ impl Cluster {
 
     /// Delivers the message, or drops it if the receiver is down or partitioned.
     pub fn deliver(&mut self, message: Message) {
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         let is_up = self.members.get(&to).is_some_and(|member| member.machine.is_some());
         if !is_up || self.cut.contains(&(from, to)) {
             return self.lose(message);
@@ -161,7 +162,8 @@ impl Cluster {
 
     /// Drops the message.
     pub fn lose(&mut self, message: Message) {
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         let is_snapshot = matches!(message.body, Body::Snapshot { .. });
         self.seen.push(Seen::Lost(message));
         if is_snapshot && !self.held_snapshots && self.members.contains_key(&from) {

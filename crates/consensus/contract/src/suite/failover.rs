@@ -70,7 +70,8 @@ pub fn an_early_campaign_can_be_repeated(make: Make) {
     run_with_leader(make, 3, with_defaults, |cluster, old_leader| {
         let term = status(cluster, old_leader).term;
         let survivors = others(cluster, old_leader);
-        let (candidate, voter) = (survivors[0], survivors[1]);
+        let candidate = survivors[0];
+        let voter = survivors[1];
         cluster.member(old_leader).crash(usize::MAX);
         assert!(forget_leader(cluster, candidate));
         campaign(cluster, candidate);

@@ -248,7 +248,8 @@ pub fn a_stale_leader_answers_no_read(make: Make) {
 /// A learner can obtain a read index, but the learner and the leader do not form a quorum.
 pub fn a_learner_reads_only_through_a_quorum(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
-    let (voters, learner) = (others(&cluster, old), NodeId(4));
+    let voters = others(&cluster, old);
+    let learner = NodeId(4);
     propose_change(&mut cluster, old, EntryKind::ConfChange, "learn 4");
     cluster.add(config(learner));
     idle_for(&mut cluster, 1);
@@ -516,7 +517,8 @@ pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
         cluster.with(absent, Member::apply);
     }
     let applied = cluster.member(absent).applied.index;
-    let (follower_member, leader_member) = (&cluster.members[&absent], &cluster.members[&leader]);
+    let follower_member = &cluster.members[&absent];
+    let leader_member = &cluster.members[&leader];
     assert_eq!(follower_member.conf_at(applied).learners, [NodeId(4)]);
     assert_eq!(follower_member.conf_at(applied), leader_member.conf_at(applied));
     cluster.held_appliers.clear();

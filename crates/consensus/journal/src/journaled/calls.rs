@@ -85,7 +85,8 @@ impl JournalConsensus {
             }
             (NextJournalCall::Read, _) => self.read_request(),
         };
-        (self.call_in_flight, self.called_at) = (Some(call), self.now);
+        self.call_in_flight = Some(call);
+        self.called_at = self.now;
         self.ticket = RequestTicket(self.ticket.0 + 1);
         Some(JournalEffect::Call { ticket: self.ticket, request })
     }
@@ -227,7 +228,8 @@ impl JournalConsensus {
         };
         let page_bytes = (self.limits.cached_bytes_max / 2).clamp(1, PAGE_BYTES_MAX);
         let bytes_max = if self.local.has_capacity() { page_bytes } else { 0 };
-        let (first, since) = (known.last.index.next(), known.first_term());
+        let first = known.last.index.next();
+        let since = known.first_term();
         (InFlightJournalCall::Read { known, bytes_max }, Request::Read { first, since, bytes_max })
     }
 

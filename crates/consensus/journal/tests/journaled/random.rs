@@ -22,7 +22,8 @@ const JOURNAL_FAULTS: [Mishap; 6] = [
 
 fn inject_random_fault(world: &mut World, random: &mut Rng, step: u64) {
     let ids = world.ids();
-    let (id, other) = (ids[random.usize(..ids.len())], ids[random.usize(..ids.len())]);
+    let id = ids[random.usize(..ids.len())];
+    let other = ids[random.usize(..ids.len())];
     match random.u8(..12) {
         0..=3 => {
             let mishap = JOURNAL_FAULTS[random.usize(..JOURNAL_FAULTS.len())];
@@ -47,9 +48,11 @@ fn inject_random_fault(world: &mut World, random: &mut Rng, step: u64) {
 #[test]
 fn members_agree_and_reads_are_current_under_random_faults() {
     for seed in 0..40 {
-        let (mut world, mut random) = (World::with_leader(3), Rng::with_seed(seed));
+        let mut world = World::with_leader(3);
+        let mut random = Rng::with_seed(seed);
         world.latency = Duration::from_millis(10 * random.u64(..3));
-        let (mut applied_at_request, mut terms) = (BTreeMap::new(), BTreeMap::new());
+        let mut applied_at_request = BTreeMap::new();
+        let mut terms = BTreeMap::new();
         for step in 0..300 {
             inject_random_fault(&mut world, &mut random, step);
             let id = world.ids()[random.usize(..3)];

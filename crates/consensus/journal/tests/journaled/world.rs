@@ -312,7 +312,8 @@ impl World {
             }
             Effect::Changed(_) => {}
             Effect::InstallSnapshot { marker } => {
-                (member.last_applied, member.unapplied) = (marker.position, None);
+                member.last_applied = marker.position;
+                member.unapplied = None;
                 member.machine.snapshot_installed(now, &marker);
             }
             Effect::ReadReady { ticket, index } => _ = member.reads.insert(ticket.0, Some(index)),
@@ -346,7 +347,8 @@ impl World {
                 member.fetches += 1;
                 if member.fetches > member.failing_fetches {
                     let marker = Marker { position, conf_state: self.conf.clone() };
-                    let (from, body) = (NodeId(id), Body::Snapshot { marker });
+                    let from = NodeId(id);
+                    let body = Body::Snapshot { marker };
                     let term = Some(position.term);
                     member.machine.step(now, Message { from, to: from, term, body });
                 }

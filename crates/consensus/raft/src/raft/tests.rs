@@ -192,7 +192,8 @@ impl ClusterState {
         if !machine.role.is_leader() {
             return;
         }
-        let (id, state) = (machine.config.id, machine.state);
+        let id = machine.config.id;
+        let state = machine.state;
         let known = *self.leaders.entry(state.term).or_insert(id);
         assert_eq!(known, id, "election safety");
         for entry in &self.committed {

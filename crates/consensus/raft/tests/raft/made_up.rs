@@ -102,7 +102,8 @@ impl MessageFuzzer {
         let status = self.cluster.member(to).status().expect("no member of this test stops");
         let term = Term(self.near(status.term.0));
         let term = (!self.rng.chance(50)).then_some(term);
-        let (last, commit) = (status.last, status.commit.0);
+        let last = status.last;
+        let commit = status.commit.0;
         let granted = self.rng.chance(500);
         let transfer = self.rng.chance(300);
         let context = Bytes::copy_from_slice(&[7; 8][..self.rng.roll(9)]);
@@ -163,8 +164,10 @@ impl MessageFuzzer {
             let nodes = (0..5).filter(|_| self.rng.chance(per_mille)).map(NodeId).collect();
             if self.rng.chance(950) { nodes } else { vec![NodeId(2), NodeId(1)] }
         };
-        let (voters, learners) = (random_ids(600), random_ids(100));
-        let (voters_outgoing, learners_next) = (random_ids(200), random_ids(100));
+        let voters = random_ids(600);
+        let learners = random_ids(100);
+        let voters_outgoing = random_ids(200);
+        let learners_next = random_ids(100);
         let auto_leave = self.rng.chance(300);
         ConfState { voters, learners, voters_outgoing, learners_next, auto_leave }
     }

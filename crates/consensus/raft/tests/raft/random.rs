@@ -295,7 +295,8 @@ impl RandomCluster {
     fn force_early_elections(&mut self) {
         let timing = FailoverTiming::new(self.template.heartbeat, self.template.election_timeout);
         for id in self.running() {
-            let (forgets, campaigns) = (self.dice.chance(700), self.dice.chance(400));
+            let forgets = self.dice.chance(700);
+            let campaigns = self.dice.chance(400);
             self.cluster.call(id, |machine, now| {
                 // The contract suite's tests for these calls are skipped unless the implementation
                 // reports its timing, so check that it does.

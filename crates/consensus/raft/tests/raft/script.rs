@@ -157,7 +157,8 @@ impl ScriptRunner {
             "timeout" => self.cluster.time_out(node(args)?),
             "elect" => return self.elect(node(args)?),
             "hasten" => {
-                let (id, by) = (node(args)?, Duration::from_millis(number(args)?));
+                let id = node(args)?;
+                let by = Duration::from_millis(number(args)?);
                 self.cluster.call(id, |machine, now| machine.hasten_election(now, by));
             }
             _ => {
@@ -227,7 +228,8 @@ impl ScriptRunner {
         name: &str,
         args: &mut ArgumentConsumer<'_>,
     ) -> CommandResult {
-        let (id, to) = (node(args)?, node(args)?);
+        let id = node(args)?;
+        let to = node(args)?;
         match name {
             "snapshot" => self.cluster.start_snapshot(id, to),
             "ended" => {
@@ -307,7 +309,8 @@ impl ScriptRunner {
         match name {
             "heal" => cut.clear(),
             "cut" => {
-                let (a, b) = (node(args)?, node(args)?);
+                let a = node(args)?;
+                let b = node(args)?;
                 cut.extend([(a, b), (b, a)]);
             }
             _ => {
@@ -443,7 +446,8 @@ fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
 /// `timeout-now`, `snapshot at=5@2 voters="1,2,3"`, `echo round=3`.
 fn parse_message(args: &mut ArgumentConsumer<'_>) -> Result<Message, Box<dyn Error>> {
     let mut key = |name: &str| args.take_key(name).ok_or(format!("{name}=… is missing"));
-    let (from, to) = (id(key("from")?)?, id(key("to")?)?);
+    let from = id(key("from")?)?;
+    let to = id(key("to")?)?;
     let term = Some(Term(key("term")?.parse()?));
     let kind = args.next_pos().ok_or("the kind of the message is missing")?;
     let mut key = |name: &str| args.take_key(name).ok_or(format!("{name}=… is missing"));

@@ -31,7 +31,8 @@ fn bodies() -> Vec<Body> {
     };
     let entries: Vec<_> = kinds.into_iter().zip(8..).map(entry).collect();
     let context = Bytes::from_static(b"any bytes");
-    let (last, ticket) = (position(4, 7), ReadTicket(u64::MAX - 1));
+    let last = position(4, 7);
+    let ticket = ReadTicket(u64::MAX - 1);
     let mut bodies = vec![
         Body::Append { previous: position(3, 7), entries, commit: Index(6) },
         Body::Append { previous: position(0, 0), entries: Vec::new(), commit: Index(0) },

@@ -89,7 +89,8 @@ fn expiry_among_live_leases(term_ms: u64) -> Option<Time> {
     }
     lessor.begin_term(at(0));
     (1..20_u64).find_map(|term| {
-        let (term_start, end) = (term * term_ms, (term + 1) * term_ms);
+        let term_start = term * term_ms;
+        let end = (term + 1) * term_ms;
         elect(&mut lessor, at(term_start));
         (term_start..end).step_by(5_000).find_map(|now| {
             for id in 1..=LIVE {
@@ -278,7 +279,8 @@ fn many_checkpoints_and_removals_share_commands_and_delay_no_expiry() {
         lessor.restore(LeaseRecord { id: LeaseId(id), ttl_s: 600, remaining_s });
     }
     elect(&mut lessor, at(0));
-    let (mut expired, mut checkpointed) = (0, 0);
+    let mut expired = 0;
+    let mut checkpointed = 0;
     for (_, effect) in run(&mut lessor, at(1_990)) {
         match effect {
             Effect::Checkpoint(checkpoints) => {

@@ -14,7 +14,8 @@ use super::*;
 const OWN: u64 = 7;
 
 fn record() -> TimelineRecord {
-    let (voters, learners) = (vec!["voter".into()], vec!["learner".into()]);
+    let voters = vec!["voter".into()];
+    let learners = vec!["learner".into()];
     let timeline = "b,a@1".parse().unwrap();
     TimelineRecord {
         cluster: 1,
@@ -27,7 +28,8 @@ fn record() -> TimelineRecord {
 }
 
 fn report(url: &str, timeline: &str) -> (String, TimelineReport) {
-    let (timeline, peer_urls) = (timeline.parse().unwrap(), vec![url.into()]);
+    let timeline = timeline.parse().unwrap();
+    let peer_urls = vec![url.into()];
     (url.into(), TimelineReport { cluster: 1, timeline, peer_urls, ..TimelineReport::default() })
 }
 
@@ -68,7 +70,8 @@ fn a_successor_is_forced_only_if_no_step_since_the_members_timeline_was_a_restor
 #[test]
 fn a_forced_learner_counts_as_a_restore_at_any_url() {
     for url in ["learner", "voter"] {
-        let (mut record, mut forced) = (record(), [report(url, "c,b@5+0,a@1")]);
+        let mut record = record();
+        let mut forced = [report(url, "c,b@5+0,a@1")];
         forced[0].1.forks.forced_after.push((TimelineId(0xb), 3, 9));
         let fence = record.evaluate_reports(&forced, None).unwrap();
         assert_eq!(fence.restore(), Some(TimelineId(0xc)));
@@ -105,7 +108,8 @@ fn a_forced_voter_fences_a_member_that_has_bootstrapped_again_with_a_removed_id(
     let wiped = || TimelineRecord { timeline: "e".parse().unwrap(), ..record() };
     let forced = report_with_removed(OWN, "c,b@5,a@1+0");
     let mut fence = wiped().evaluate_reports(&forced, None).unwrap();
-    let (last_term, term_at_index) = (Term(2), None);
+    let last_term = Term(2);
+    let term_at_index = None;
     fence.count_writes(DataExtent { revision: 3, unapplied_writes: 0, last_term, term_at_index });
     assert!(fence.to_string().contains("without its data; this member has 2 writes"), "{fence}");
     assert_eq!(fence.restore(), None);
@@ -127,7 +131,8 @@ fn a_forced_voter_fences_a_member_that_has_bootstrapped_again_with_a_removed_id(
 
 #[test]
 fn a_rejected_successor_does_not_fence_but_its_next_force_does() {
-    let (mut record, forced) = (record(), [report("voter", "c,b@5,a@1")]);
+    let mut record = record();
+    let forced = [report("voter", "c,b@5,a@1")];
     let fence = record.evaluate_reports(&forced, None).unwrap();
     record.set_fence(fence);
     assert_eq!(record.unfence(), Some(TimelineId(0xc)));
@@ -176,7 +181,8 @@ fn the_fence_says_whether_the_member_has_writes_that_the_successor_lacks() {
             successor.1.forks.forced_after.push((TimelineId(0xb), 3, 20));
         }
         let mut fence = record().evaluate_reports(&[successor], None).unwrap();
-        let (last_term, term_at_index) = (Term(terms.0), terms.1.map(Term));
+        let last_term = Term(terms.0);
+        let term_at_index = terms.1.map(Term);
         fence.count_writes(DataExtent { revision, unapplied_writes, last_term, term_at_index });
         assert!(fence.to_string().contains(expected), "{fence}");
     }

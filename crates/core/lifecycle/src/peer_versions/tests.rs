@@ -17,7 +17,8 @@ use crate::facts::StartFlags;
 /// Builds probed peers with the given outcomes, and IDs from 1.
 fn peers(outcomes: impl IntoIterator<Item = ProbeOutcome>) -> Vec<ProbedPeer> {
     let peer = |(outcome, id): (ProbeOutcome, u64)| {
-        let (peer_urls, name) = (vec![format!("http://127.0.0.1:{id}")], String::new());
+        let peer_urls = vec![format!("http://127.0.0.1:{id}")];
+        let name = String::new();
         let member = Member { id, peer_urls, is_learner: false, name, client_urls: Vec::new() };
         ProbedPeer { member, outcome }
     };
@@ -32,7 +33,9 @@ fn etcd(minor: u16, patch: u16) -> ProbeOutcome {
 /// mixed; without one, it is etcdd-only.
 fn etcdd(mixed_version: Option<[u16; 3]>, level: u16) -> ProbeOutcome {
     let mut status = MixedStatus::default();
-    (status.mixed_version, status.level, status.can_reopen) = (mixed_version, level, level >= 7);
+    status.mixed_version = mixed_version;
+    status.level = level;
+    status.can_reopen = level >= 7;
     ProbeOutcome::Runs(PeerProgram::Etcdd(status), Some([3, 7, 0]))
 }
 

@@ -85,8 +85,8 @@ impl Lifecycle {
                 round.is_member_removed(identity).then_some(Effect::StopAsRemoved),
             ));
         }
-        let (dir_state, marker) =
-            (self.dir_state(), self.contents.repair_marker.as_ref().map(|(marker, _)| *marker));
+        let dir_state = self.dir_state();
+        let marker = self.contents.repair_marker.as_ref().map(|(marker, _)| *marker);
         Ok(match round.decide(dir_state) {
             JoinDecision::Continue => return self.open_data(),
             // Do not wait, because the cluster may need this member for its quorum. If the repair

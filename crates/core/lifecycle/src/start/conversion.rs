@@ -68,7 +68,8 @@ impl Lifecycle {
             );
         }
         let members = peers.iter().map(|peer| peer.member.clone()).collect();
-        (self.stage, self.wait_reason) = (StartStage::Converting(peers, description), Some(wait));
+        self.stage = StartStage::Converting(peers, description);
+        self.wait_reason = Some(wait);
         Ok(vec![
             Effect::AnnounceStatus(status),
             Effect::Pause(PROBE_INTERVAL),

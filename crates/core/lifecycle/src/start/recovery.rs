@@ -177,8 +177,8 @@ impl Lifecycle {
 
     pub(super) fn on_source_responded(&mut self, responses: &[SourceResponse]) -> Vec<Effect> {
         let inputs = &mut self.force_plan_mut().inputs;
-        let (stored, own_urls) =
-            (inputs.timeline.clone(), Vec::from_iter(inputs.peer_urls.split(',')));
+        let stored = inputs.timeline.clone();
+        let own_urls = Vec::from_iter(inputs.peer_urls.split(','));
         let source = inputs.timeline.source.as_mut().expect("the source cluster was asked");
         let Some(url) = source.find_blocker(&own_urls, responses) else {
             return self.restart_from(self.log.expect("the log is open"));

@@ -24,7 +24,8 @@ use crate::{
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
 
 fn member(id: u64, client_urls: &[&str]) -> Member {
-    let (peer_urls, name) = (vec![format!("http://{id}")], String::new());
+    let peer_urls = vec![format!("http://{id}")];
+    let name = String::new();
     let client_urls = client_urls.iter().map(|url| (*url).into()).collect();
     Member { id, peer_urls, is_learner: false, name, client_urls }
 }
@@ -70,8 +71,8 @@ fn refused(refusal: StartRefusal) -> Effect {
 #[test]
 fn the_directory_and_the_flags_decide_the_first_step() {
     let with_marker = |marker| Some((marker, String::from("why")));
-    let (plain, repairing) =
-        (StartFlags::default(), StartFlags { auto_repair: true, ..StartFlags::default() });
+    let plain = StartFlags::default();
+    let repairing = StartFlags { auto_repair: true, ..StartFlags::default() };
     let forced = StartFlags { force_new: true, ..repairing };
     let outdated = refused(StartRefusal::Outdated("why".into()));
     for (has_engine, has_log, marker, flags, expected) in [
@@ -174,7 +175,8 @@ fn a_removed_member_does_not_bootstrap_its_cluster_again() {
                 Membership { cluster, members, first_revision: None },
             )))
         };
-    let (own, started) = (IDENTITY.cluster, || member(2, &["http://client"]));
+    let own = IDENTITY.cluster;
+    let started = || member(2, &["http://client"]);
     let removed = Effect::Exit { refusal: Some(StartRefusal::Removed), next: ExitAction::Succeed };
     assert_eq!(after(own, vec![started()]), removed);
     for (case, cluster, members) in [
@@ -206,8 +208,8 @@ fn a_cluster_is_created_in_the_journal_only_by_a_new_member() {
 #[test]
 fn only_a_repairable_failure_leaves_a_repair_marker() {
     let stopped = |reason| FailureCause::Stopped(reason);
-    let (plain, repairing) =
-        (StartFlags::default(), StartFlags { auto_repair: true, ..StartFlags::default() });
+    let plain = StartFlags::default();
+    let repairing = StartFlags { auto_repair: true, ..StartFlags::default() };
     let wiped = StopReason::Emptied { own: NodeId(1), witness: NodeId(2) };
     let (committed, seen) = Default::default();
     let foreign = StopReason::ForeignHistory { leader: NodeId(2), committed, seen };

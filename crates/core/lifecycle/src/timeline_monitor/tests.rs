@@ -15,7 +15,8 @@ use super::*;
 use crate::facts::MemberView;
 
 fn monitor(force: ForceTiming) -> TimelineMonitor {
-    let (election_timeout, restore_sites) = (Duration::from_secs(1), RestoreScope::Voters);
+    let election_timeout = Duration::from_secs(1);
+    let restore_sites = RestoreScope::Voters;
     let config = MonitorConfig { election_timeout, has_autopilot: false, restore_sites, force };
     TimelineMonitor::new(config, TimelineRecord::default())
 }
@@ -23,8 +24,9 @@ fn monitor(force: ForceTiming) -> TimelineMonitor {
 /// Builds an observation of member 1 on timeline `a`, with no connection to the voters in `others`.
 fn observed(others: &[u64], leader: Option<u64>) -> Event {
     let member = |id: &u64| {
-        let (name, client_urls, peer_urls) =
-            (String::new(), vec!["client".into()], vec![id.to_string()]);
+        let name = String::new();
+        let client_urls = vec!["client".into()];
+        let peer_urls = vec![id.to_string()];
         (NodeId(*id), Member { id: *id, peer_urls, is_learner: false, name, client_urls })
     };
     let current = [1].iter().chain(others).map(member).collect();
@@ -53,7 +55,8 @@ fn observed(others: &[u64], leader: Option<u64>) -> Event {
 }
 
 fn dialed(timeline: &str) -> Event {
-    let (timeline, peer_urls) = (timeline.parse().unwrap(), vec!["2".into()]);
+    let timeline = timeline.parse().unwrap();
+    let peer_urls = vec!["2".into()];
     Event::Dialed("2".into(), Some(TimelineReport { timeline, peer_urls, ..Default::default() }))
 }
 
@@ -82,7 +85,8 @@ fn a_member_that_has_missed_the_first_start_of_a_bootstrap_member_is_fenced_by_i
     for (name, is_fenced) in [("from the flags", true), ("", false)] {
         let Event::Observed(mut stale) = observed(&[2], None) else { unreachable!() };
         let peer = Arc::make_mut(&mut stale.view.members).current.get_mut(&NodeId(2)).unwrap();
-        (peer.name, peer.client_urls) = (name.into(), Vec::new());
+        peer.name = name.into();
+        peer.client_urls = Vec::new();
         let events = vec![(0, Event::Observed(stale)), (0, dialed("b,a@5"))];
         assert_eq!(first_stop(ForceTiming::Never, events).is_some(), is_fenced, "{name}");
     }

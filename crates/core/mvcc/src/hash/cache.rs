@@ -57,7 +57,8 @@ impl HashCache {
             _ => return Ok(None),
         };
         // Take the state out, so that a fault or an early return leaves the cache empty.
-        let (mut cached, compacted) = (mem::take(self), reader.store.compacted);
+        let mut cached = mem::take(self);
+        let compacted = reader.store.compacted;
         // Start from scratch if the store was reopened, or if the cached revision is compacted or
         // newer than the requested one.
         if !Arc::ptr_eq(&cached.store_identity, &reader.store.identity)
@@ -94,8 +95,8 @@ impl HashCache {
         if self.blocks.is_empty() || compacted != self.compacted {
             let changed = revision_range(self.compacted.min(compacted), compacted);
             mark_stale(changed.start, changed.end);
-            (self.superseded, unread) =
-                (Vec::new(), revision_range(reader.store.finished, revision));
+            self.superseded = Vec::new();
+            unread = revision_range(reader.store.finished, revision);
         }
         if compacted.0 > 0 {
             reader.each_version(unread, |at, version| {
@@ -125,7 +126,8 @@ impl HashCache {
         end: RevisionKey,
     ) -> Result<Vec<(RevisionKey, CrcSuffix)>, Fault> {
         assert_eq!(stale.len(), self.blocks.len(), "each block needs a staleness flag");
-        let (mut blocks, mut start) = (Vec::new(), RevisionKey::default());
+        let mut blocks = Vec::new();
+        let mut start = RevisionKey::default();
         for (pair, _) in self.blocks.windows(2).zip(stale).filter(|(_, is_stale)| !**is_stale) {
             self.hash_range(reader, start..pair[0].0, &mut blocks)?;
             blocks.push(pair[0]);
@@ -142,7 +144,8 @@ impl HashCache {
         range: Range<RevisionKey>,
         blocks: &mut Vec<(RevisionKey, CrcSuffix)>,
     ) -> Result<(), Fault> {
-        let (mut first, mut block) = (range.start, VersionHasher::default());
+        let mut first = range.start;
+        let mut block = VersionHasher::default();
         reader.each_hashed_version(
             range,
             &self.superseded,

@@ -79,7 +79,8 @@ fn a_count_reads_only_the_short_sides_of_the_blocks_at_its_ends() {
 fn a_counter_does_not_read_the_keys_of_a_page_again() {
     let world = World::with_keys(200, |_| 0);
     let (counting, snapshot) = CountingView::wrap(&world);
-    let (reader, keys) = (snapshot.reader(), Interval::all().from(numbered_key(2).into()));
+    let reader = snapshot.reader();
+    let keys = Interval::all().from(numbered_key(2).into());
     for (page_keys, heads) in [(0, 6), (4, 2), (10, 0)] {
         let mut counter = reader.counter(&keys, Revision(2)).expect("the range spans blocks");
         (2..2 + page_keys).for_each(|index| counter.add_key(numbered_key(index).as_bytes()));
@@ -93,7 +94,8 @@ fn a_count_at_an_old_revision_takes_the_cheapest_way() {
     let mut world = World::with_keys(200, |_| 0);
     world.run(&[delete_numbered(0..2)]);
     world.put_each("new", &[""; 9]);
-    let (all, few) = (Interval::all(), numbered_interval(16..20));
+    let all = Interval::all();
+    let few = numbered_interval(16..20);
     assert!(world.snapshot.reader().counts_quickly(Revision(2)));
     let (count, (heads, versions)) = count_with_cost(&world, &all, 2);
     assert_eq!((count, heads, versions), (200, 0, 0), "the recent changes are in memory");

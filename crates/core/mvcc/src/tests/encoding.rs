@@ -88,11 +88,13 @@ fn history_keys_sort_by_key_and_then_newest_first() {
     let mut rng = TestRng::new(3);
     for _ in 0..3000 {
         let mut random_version = || {
-            let (main, sub) = (i64::try_from(rng.below(4)).expect("small"), rng.below(2));
+            let main = i64::try_from(rng.below(4)).expect("small");
+            let sub = rng.below(2);
             let sub = u32::try_from(sub).expect("small");
             (rng.key(), RevisionKey { main: Revision(main), sub })
         };
-        let (a, b) = (random_version(), random_version());
+        let a = random_version();
+        let b = random_version();
         let expected = a.0.cmp(&b.0).then(b.1.cmp(&a.1));
         assert_eq!(history_key(&a.0, a.1).cmp(&history_key(&b.0, b.1)), expected);
         assert_eq!(history_revision(&history_key(&a.0, a.1)), Ok(a.1));

@@ -14,7 +14,8 @@ fn delete_all() -> Op {
 
 /// Puts two keys, compacts revision 3, and runs `ops` as revision 4.
 fn after_compaction(ops: &[Op]) -> (World, Model) {
-    let (mut world, mut model) = (World::new(), Model::new());
+    let mut world = World::new();
+    let mut model = Model::new();
     for command in [&[put("a", "1")], &[put("b", "1")], ops] {
         world.run(command);
         model.apply(command);
@@ -44,7 +45,8 @@ fn the_former_hash_differs_only_if_a_revision_deletes_every_key_that_it_puts() {
     ];
     for (ops, differs) in cases {
         let (world, model) = after_compaction(ops);
-        let (reader, scope) = (world.snapshot.reader(), HashScope::Revision(Revision(4)));
+        let reader = world.snapshot.reader();
+        let scope = HashScope::Revision(Revision(4));
         let [current, former] = [reader.hash(scope), reader.former_hash(scope)]
             .map(|hash| hash.expect("no faults").expect("the revision exists").hash);
         assert_eq!((former, current != former), (model.hash(4, 3, false), differs), "{ops:?}");
@@ -53,7 +55,8 @@ fn the_former_hash_differs_only_if_a_revision_deletes_every_key_that_it_puts() {
 
 #[test]
 fn a_cached_hash_reads_only_the_versions_near_a_change() {
-    let (mut world, mut cache) = (World::with_keys(200, |_| 0), HashCache::default());
+    let mut world = World::with_keys(200, |_| 0);
+    let mut cache = HashCache::default();
     world.compact(2);
     let mut versions_read = |world: &World| {
         let (counting, snapshot) = CountingView::wrap(world);

@@ -136,7 +136,8 @@ fn read_ahead_is_limited_in_bytes_and_grows_beyond_the_first_window() {
                 remaining -= 1;
                 if remaining > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
-            let (reader, keys) = (snapshot.reader(), Interval::all());
+            let reader = snapshot.reader();
+            let keys = Interval::all();
             reader.scan(&keys, reader.newest(), walk, &mut visit).expect("no faults");
             let case = (revisions_between, value_bytes, ahead, consumed);
             assert_eq!(counting.take_counts().1, read, "{case:?}");

@@ -41,7 +41,8 @@ fn a_compaction_step_stays_within_its_budget_and_counts_what_it_removes() {
         world.schedule_compaction(revision).expect("it can be compacted");
         let mut compaction = Compaction::pending(world.snapshot.store()).expect("it is due");
         let steps = [(); 3].map(|()| {
-            let (mut group, (versions_max, bytes_max)) = (world.group(), budget);
+            let mut group = world.group();
+            let (versions_max, bytes_max) = budget;
             let is_finished = compaction.step(&mut group, Budget { versions_max, bytes_max });
             let dropped = group.operations().dropped;
             world.commit(group);
@@ -63,7 +64,8 @@ fn a_group_is_full_once_its_finished_commands_reach_the_limit() {
     assert_eq!([first, first + 1].map(|limit| group.is_full(limit)), [true, false]);
     // This event contains the previous record, which is not in the engine yet.
     let changes = apply_command(&mut group, &[put("key", "value")]).expect("it is a change");
-    let (event, record_bytes) = (&changes.events[0], 18);
+    let event = &changes.events[0];
+    let record_bytes = 18;
     assert_eq!(event.memory(), size_of::<Event>() + event.encoded.len() + record_bytes);
     let both = 2 * first + record_bytes;
     assert_eq!([both, both + 1].map(|limit| group.is_full(limit)), [true, false]);
@@ -71,9 +73,11 @@ fn a_group_is_full_once_its_finished_commands_reach_the_limit() {
 
 #[test]
 fn a_delete_in_chunks_can_resume_and_has_the_result_of_a_single_one() {
-    let (mut whole, mut world) = (World::with_keys(10, |_| 0), World::with_keys(10, |_| 0));
+    let mut whole = World::with_keys(10, |_| 0);
+    let mut world = World::with_keys(10, |_| 0);
     whole.run(&[delete_numbered(1..9)]);
-    let (mut group, three_keys) = (world.group(), 3 * change_memory(2, 0));
+    let mut group = world.group();
+    let three_keys = 3 * change_memory(2, 0);
     let delete_chunk = |group: &mut Group, keys: &Interval| {
         let (deleted, rest) = group.delete_some(keys, three_keys).expect("no faults");
         group.write_piece(&world.backend).expect("no faults");
@@ -104,7 +108,8 @@ fn a_selection_ends_at_a_revision_once_it_exceeds_a_limit() {
     let revisions = [&["a"][..], &["b"], &["c", "d"], &["e"]];
     world.apply(&revisions.map(|keys| keys.iter().map(|key| put(key, &value)).collect()));
     let first = world.snapshot.changes(Revision(2), Revision(2), 0).expect("no faults");
-    let (event, none) = (first[0].events[0].memory(), usize::MAX);
+    let event = first[0].events[0].memory();
+    let none = usize::MAX;
     // The limits on kept bytes, read bytes and one revision, and the last complete revision.
     for ((kept_bytes_max, read_bytes_max, revision_bytes_max), through) in [
         ((2 * event - 1, none, none), 3),

@@ -22,10 +22,11 @@ fn an_overlay_reads_like_the_engine_after_its_batch_is_written() {
             batch.put(TABLE, rng.key(), b"theirs".to_vec());
         }
         backend.write(batch).expect("no faults");
-        let (mut overlay, mut duplicate) =
-            (Overlay::new(backend.view()), Overlay::new(backend.view()));
+        let mut overlay = Overlay::new(backend.view());
+        let mut duplicate = Overlay::new(backend.view());
         for _ in 0..rng.below(12) {
-            let (key, deleted) = (rng.key(), rng.below(3) == 0);
+            let key = rng.key();
+            let deleted = rng.below(3) == 0;
             for one in [&mut overlay, &mut duplicate] {
                 if deleted {
                     one.delete(TABLE, key.clone());
@@ -44,7 +45,8 @@ fn folded_keys_read_like_plain_ones() {
     for seed in 0..100 {
         let mut rng = TestRng::new(seed);
         let empty = MemBackend::open(&MemDisk::new()).expect("the disk is new").view();
-        let (mut folded, mut plain) = (Overlay::new(empty.clone()), Overlay::new(empty));
+        let mut folded = Overlay::new(empty.clone());
+        let mut plain = Overlay::new(empty);
         for _ in 0..rng.below(120) {
             let key = [rng.key(), if rng.below(2) == 0 { rng.key() } else { Vec::new() }].concat();
             if rng.below(4) == 0 {

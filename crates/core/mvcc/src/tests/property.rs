@@ -18,7 +18,8 @@ use crate::{
 fn random_histories_match_the_model() {
     for seed in 0..8 {
         let mut rng = TestRng::new(seed);
-        let (mut world, mut model) = (World::new(), Model::new());
+        let mut world = World::new();
+        let mut model = Model::new();
         for _ in 0..50 {
             random_step(&mut rng, &mut world, &mut model);
             check(&mut rng, &world, &model);
@@ -30,7 +31,8 @@ fn random_histories_match_the_model() {
 fn an_imported_history_matches_the_model() {
     for seed in 0..8 {
         let mut rng = TestRng::new(seed);
-        let (mut source, mut model) = (World::new(), Model::new());
+        let mut source = World::new();
+        let mut model = Model::new();
         (0..50).for_each(|_| random_step(&mut rng, &mut source, &mut model));
         while !source.compact_step(SMALL_BUDGET) {}
         let mut world = World::new();
@@ -56,10 +58,13 @@ fn an_imported_history_matches_the_model() {
 
 #[test]
 fn a_cached_hash_equals_the_hash_of_the_stored_data() {
-    let (mut cache, mut hits, mut misses) = (HashCache::default(), 0, 0);
+    let mut cache = HashCache::default();
+    let mut hits = 0;
+    let mut misses = 0;
     for seed in 0..60 {
         let mut rng = TestRng::new(seed);
-        let (mut world, mut model) = (World::new(), Model::new());
+        let mut world = World::new();
+        let mut model = Model::new();
         for _ in 0..60 {
             for _ in 0..=rng.below(2) {
                 random_step(&mut rng, &mut world, &mut model);
@@ -80,9 +85,11 @@ fn a_cached_hash_equals_the_hash_of_the_stored_data() {
 
 #[test]
 fn a_cached_hash_misses_corruption_until_the_store_is_reopened() {
-    let (mut world, mut cache) = (World::new(), HashCache::default());
+    let mut world = World::new();
+    let mut cache = HashCache::default();
     let mut hashes = |world: &World| {
-        let (reader, at) = (world.snapshot.reader(), Revision(20));
+        let reader = world.snapshot.reader();
+        let at = Revision(20);
         let stored = reader.hash(HashScope::Revision(at)).expect("no faults").ok();
         (cache.hash(&reader, at).expect("no faults"), stored)
     };
@@ -171,7 +178,8 @@ fn a_head_that_is_old_missing_or_changed_does_not_match_the_history() {
 }
 
 fn check_reads(rng: &mut TestRng, world: &World, model: &Model, at: i64) {
-    let (start, end) = (rng.key(), rng.range_end());
+    let start = rng.key();
+    let end = rng.range_end();
     let expected: Vec<_> = model
         .at(at)
         .iter()
@@ -270,7 +278,8 @@ fn blocks(snapshot: &Snapshot) -> Vec<(Vec<u8>, u64, bool)> {
 fn a_compaction_keeps_exactly_the_readable_versions() {
     for seed in 100..120 {
         let mut rng = TestRng::new(seed);
-        let (mut world, mut model) = (World::new(), Model::new());
+        let mut world = World::new();
+        let mut model = Model::new();
         for _ in 0..40 {
             let ops = rng.ops();
             world.run(&ops);

@@ -447,7 +447,8 @@ fn a_missing_or_stale_size_is_recomputed() {
 #[test]
 fn a_long_key_marks_the_store_permanently() {
     use crate::tables::{CURRENT, KEYSPACE};
-    let (mut world, long) = (World::new(), "k".repeat(crate::PLAIN_KEY_BYTES_MAX + 1));
+    let mut world = World::new();
+    let long = "k".repeat(crate::PLAIN_KEY_BYTES_MAX + 1);
     for (key, is_marked) in [(&long[1..], false), (&long, true), ("a", true)] {
         world.run(&[put(key, "")]);
         world.snapshot = crate::Snapshot::open(world.backend.view()).expect("no faults");

@@ -64,7 +64,8 @@ impl Follower {
     }
 
     fn receive(&mut self, from: u64, term: u64, body: Body) {
-        let (from, to) = (NodeId(from), self.election.id);
+        let from = NodeId(from);
+        let to = self.election.id;
         self.election
             .observe_received(self.now, &Message { from, to, term: Some(Term(term)), body });
     }
@@ -90,7 +91,8 @@ impl Follower {
 
     fn respond(&mut self, candidate: u64, term: u64, body: Body) {
         self.receive_pre_vote(candidate, term);
-        let (from, to) = (self.election.id, NodeId(candidate));
+        let from = self.election.id;
+        let to = NodeId(candidate);
         self.election.observe_sent(self.now, &Message { from, to, term: Some(Term(term)), body });
     }
 

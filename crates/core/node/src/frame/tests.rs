@@ -27,8 +27,11 @@ fn marker() -> Marker {
 /// Returns one message of each kind, with every field set that an encoding could lose.
 fn bodies() -> Vec<Body> {
     let last = position(3, 8);
-    let (commit, matched, index) = (Index(7), Index(8), Index(9));
-    let (context, ticket) = (Bytes::from_static(b"\x05\0\0\0\0\0\0\0"), ReadTicket(u64::MAX - 1));
+    let commit = Index(7);
+    let matched = Index(8);
+    let index = Index(9);
+    let context = Bytes::from_static(b"\x05\0\0\0\0\0\0\0");
+    let ticket = ReadTicket(u64::MAX - 1);
     let entries = vec![
         entry(EntryKind::Normal, 3, 9, b""),
         entry(EntryKind::Normal, 4, 10, b"put"),
@@ -169,7 +172,8 @@ fn invalid_messages_are_rejected() {
         entries: entries.iter().map(|(term, index)| wire_entry(*term, *index)).collect(),
         ..kind(MsgApp)
     };
-    let (transfer, bare) = (kind(MessageType::MsgTransferLeader), raftpb::Entry::default());
+    let transfer = kind(MessageType::MsgTransferLeader);
+    let bare = raftpb::Entry::default();
     let refused = [
         ("a gap", append(&[(3, 10)])),
         ("a repeat", append(&[(3, 9), (3, 9)])),
@@ -227,8 +231,8 @@ fn a_proposal_is_recognized_by_its_first_bytes() {
 #[test]
 fn only_appends_and_heartbeats_advertise_bound_proposals() {
     for message in messages() {
-        let (plain, offering) =
-            (encode(&message, Intake::Closed), encode_with_offer(&message, Intake::Closed));
+        let plain = encode(&message, Intake::Closed);
+        let offering = encode_with_offer(&message, Intake::Closed);
         let offers = |frame: &Bytes| decode_all(FROM, TO, frame).map(|all| all.offers_binding);
         assert_eq!(
             (offers(&plain), offers(&offering)),

@@ -66,7 +66,8 @@ impl Node {
         );
         self.snapshots.finish_install();
         self.applied_index = marker.position.index;
-        (self.log_floor, self.committed) = (marker.position.index, marker.position);
+        self.log_floor = marker.position.index;
+        self.committed = marker.position;
         self.trim.reset_to_snapshot(marker);
         let is_removed = self.membership.update(marker.conf_state.clone());
         // A leader sends snapshots only to current members, but a journal's checkpoint can contain

@@ -76,7 +76,8 @@ impl Leader {
     fn sample(&mut self) -> Option<(u64, u128)> {
         let now = Time(Duration::from_millis(self.now));
         for peer in self.status.peers.iter().filter(|peer| Some(peer.id) != self.silent) {
-            let (to, term) = (self.status.id, Some(self.status.term));
+            let to = self.status.id;
+            let term = Some(self.status.term);
             let body = Body::HeartbeatAnswer { context: Bytes::new() };
             self.detector.observe_received(now, &Message { from: peer.id, to, term, body });
         }

@@ -288,7 +288,8 @@ impl TestCluster {
     fn propose(&mut self, at: NodeId, command: &'static str) -> Ticket {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        let (command, urgency) = (command.into(), ProposalPriority::Normal);
+        let command = command.into();
+        let urgency = ProposalPriority::Normal;
         self.handle(at, Event::Propose { ticket, command, priority: urgency, required_term: None });
         ticket
     }
@@ -440,7 +441,8 @@ fn a_member_with_a_full_disk_lags_and_then_catches_up() {
         world.propose(leader, "many");
         world.run_until_idle();
     }
-    let (read, late) = (world.read(full), Duration::from_secs(3));
+    let read = world.read(full);
+    let late = Duration::from_secs(3);
     world.run_for(late);
     assert_eq!(world.leader(), Some(leader), "the full member still follows");
     assert!(!world.has_applied(full, "many") && world.member(full).refused.contains(&read));
@@ -474,7 +476,8 @@ fn members_with_full_disks_elect_a_leader_and_serve_reads() {
 fn an_entry_dropped_by_full_members_does_not_block_reads() {
     let mut world = TestCluster::new(raft, 3);
     let former = world.elect();
-    let (one, other) = (world.other_than(former), world.third(former));
+    let one = world.other_than(former);
+    let other = world.third(former);
     world.handle(one, Event::Intake(Intake::Closed));
     world.handle(other, Event::Intake(Intake::Closed));
     world.propose(former, "left over");
@@ -514,7 +517,8 @@ fn proposals_resume_when_the_last_peer_is_removed_during_a_transfer_to_it() {
 fn leadership_transfers_only_to_a_member_with_free_space() {
     let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
-    let (full, other) = (world.other_than(leader), world.third(leader));
+    let full = world.other_than(leader);
+    let other = world.third(leader);
     world.handle(leader, Event::Intake(Intake::Closed));
     world.handle(full, Event::Intake(Intake::Closed));
     world.handle(leader, Event::Transfer { ticket: Ticket(100), to: full });

@@ -214,7 +214,8 @@ impl Driver {
 
     /// Delivers a leader's heartbeat, and omits the resulting call to consensus from the output.
     fn deliver_offer(&mut self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<()> {
-        let (from, term) = (NodeId(key(args, "from")?), Some(Term(key(args, "term")?)));
+        let from = NodeId(key(args, "from")?);
+        let term = Some(Term(key(args, "term")?));
         let body = Body::Heartbeat { commit: Index(0), context: Bytes::new() };
         let message = Message { from, to: SELF, term, body };
         let frame = match args.next_pos() {
@@ -281,7 +282,8 @@ impl Driver {
             }
             "unreported-term" => {
                 let status = &mut self.script.lock().status;
-                (status.term, status.role) = (Term(positional(args)?), Role::Follower);
+                status.term = Term(positional(args)?);
+                status.role = Role::Follower;
             }
             "takes" => self.script.lock().commands_max = positional(args)?,
             "lags" => {
@@ -316,7 +318,8 @@ impl Driver {
                 let leadership = Leadership { term, leader, role };
                 {
                     let mut script = self.script.lock();
-                    (script.status.leader, script.status.role) = (leader, role);
+                    script.status.leader = leader;
+                    script.status.role = role;
                     script.status.term = term;
                 }
                 self.emit_consensus_effect(consensus::Effect::Changed(leadership));
@@ -511,7 +514,8 @@ fn show_frame(all: &frame::DecodedFrame) -> String {
 }
 
 fn bound(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Event> {
-    let (from, term) = (NodeId(key(args, "from")?), Term(key(args, "term")?));
+    let from = NodeId(key(args, "from")?);
+    let term = Term(key(args, "term")?);
     let incarnation = optional_key(args, "life")?.unwrap_or(7);
     let binding = frame::TermBinding::new(term, incarnation, key(args, "number")?);
     let Body::Propose { entries } = body(args)? else {
@@ -568,7 +572,8 @@ fn intake(word: &str) -> ScriptResult<Intake> {
 }
 
 fn peer(id: NodeId, matched: Index) -> PeerStatus {
-    let (next, state) = (matched.next(), PeerState::Replicate);
+    let next = matched.next();
+    let state = PeerState::Replicate;
     PeerStatus { id, matched, next, state, active: true, learner: false }
 }
 

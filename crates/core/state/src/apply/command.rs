@@ -218,7 +218,8 @@ impl ApplyContext<'_> {
     /// cluster's replicated record of its backups). The repair of a member ends with a request to
     /// clear the alarm, even if none is active.
     fn record_corruption(&mut self, request: &AlarmRequest) -> Result<(), Fault> {
-        let (member, index) = (request.member_id, self.position.index.0);
+        let member = request.member_id;
+        let index = self.position.index.0;
         let should_record = match request.action() {
             AlarmAction::Activate => {
                 self.alarms.of(AlarmType::Corrupt).iter().all(|active| active.member_id != member)
@@ -369,7 +370,8 @@ impl ApplyContext<'_> {
             }
             None => {}
         }
-        (self.cluster_version, self.level) = (Some(common.version), common.level);
+        self.cluster_version = Some(common.version);
+        self.level = common.level;
         self.mixed_version = mixed_version;
         if mixed_version.is_some() {
             self.drop_timeline();

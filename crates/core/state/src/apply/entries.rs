@@ -61,7 +61,8 @@ impl ApplyContext<'_> {
         is_awaited: &dyn Fn(u64) -> bool,
         on_incompatible: OnIncompatible,
     ) -> Result<BatchResults, Halt> {
-        let (mut completions, mut conf_changes) = (Vec::with_capacity(unapplied.len()), Vec::new());
+        let mut completions = Vec::with_capacity(unapplied.len());
+        let mut conf_changes = Vec::new();
         let mut commands = Vec::with_capacity(unapplied.len().min(DECODE_AHEAD));
         for entries in unapplied.chunks(DECODE_AHEAD) {
             commands.clear();

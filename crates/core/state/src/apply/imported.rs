@@ -55,7 +55,8 @@ impl Published {
         if self.mixed_version.is_some() {
             return Ok(Ok(Level::FIRST));
         }
-        let (view, auth) = (&**self.snapshot.view(), &self.auth);
+        let view = &**self.snapshot.view();
+        let auth = &self.auth;
         let user = command.header.as_ref().map_or("", |header| &header.username);
         if auth.is_enabled()
             && auth.has_empty_key(user)
@@ -93,7 +94,8 @@ impl ApplyContext<'_> {
         *self.lease_writers = LeaseWriterCache::default();
         let mut resume_at = Bytes::new();
         loop {
-            let (mut orphaned, mut bytes) = (Vec::new(), 0);
+            let mut orphaned = Vec::new();
+            let mut bytes = 0;
             let bounds = (Bound::Included(&resume_at[..]), Bound::Unbounded);
             // Long keys are stored in a shortened form. `Unfolded` restores the original keys.
             let view = Unfolded(self.batch.tables());

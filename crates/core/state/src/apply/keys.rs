@@ -77,7 +77,8 @@ impl ApplyContext<'_> {
     /// earlier operation of the same transaction may have deleted the key. The put then uses an
     /// empty value and no lease, whereas etcd panics.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, Fault> {
-        let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
+        let mut value = request.value.clone();
+        let mut lease = LeaseId(request.lease);
         let reader = self.batch.reader();
         if request.ignore_lease {
             lease = reader.meta(&request.key)?.map_or(LeaseId::NONE, |existing| existing.lease);
@@ -112,7 +113,8 @@ impl ApplyContext<'_> {
         request: &DeleteRangeRequest,
         continuation: &dyn Fn() -> Command,
     ) -> Result<DeleteRangeResponse, Fault> {
-        let (mut deleted, mut prev_kvs) = (0, Vec::new());
+        let mut deleted = 0;
+        let mut prev_kvs = Vec::new();
         let mut remaining = Some(Interval::new(request.key.clone(), request.range_end.clone()));
         while let Some(keys) = remaining {
             self.write_chunk_if_full(continuation)?;

@@ -37,7 +37,9 @@ fn for_each_lease(view: &dyn View, visit: &mut dyn FnMut(LeaseRecord)) -> Result
     for_each_record(view, LEASES, &mut |_, value| {
         let lease =
             leasepb::Lease::decode(value).map_err(|_| damaged(LEASES, "a lease is malformed"))?;
-        let (id, ttl_s, remaining_s) = (LeaseId(lease.id), lease.ttl, lease.remaining_ttl);
+        let id = LeaseId(lease.id);
+        let ttl_s = lease.ttl;
+        let remaining_s = lease.remaining_ttl;
         visit(LeaseRecord { id, ttl_s, remaining_s });
         Ok(())
     })
@@ -83,7 +85,8 @@ impl ApplyContext<'_> {
         let continuation = || Command { lease_revoke: Some(*request), ..Command::default() };
         let mut resume_at = Some(Bytes::new());
         while let Some(start_key) = resume_at.take() {
-            let (mut keys, mut bytes) = (Vec::new(), 0);
+            let mut keys = Vec::new();
+            let mut bytes = 0;
             for_each_attached_key(self.batch.tables(), id, &start_key, &mut |key| {
                 let key = Bytes::copy_from_slice(key);
                 if bytes >= self.batch_bytes_max {

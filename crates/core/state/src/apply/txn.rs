@@ -94,7 +94,8 @@ impl ApplyContext<'_> {
             }
             Some(Request::RequestRange(request)) => {
                 self.batch.note_range();
-                let (collector, reader) = (&mut self.collector, self.batch.reader());
+                let collector = &mut self.collector;
+                let reader = self.batch.reader();
                 Some(Response::ResponseRange(read_checked_range(collector, &reader, request)?))
             }
             Some(Request::RequestTxn(_)) | None => None,
@@ -113,8 +114,8 @@ pub(crate) fn execute_read_only(
     if let Err(refusal) = plan.check(reader, None)? {
         return Ok(Err(refusal));
     }
-    let (mut responses, mut collector) =
-        (Vec::with_capacity(plan.ops.len()), ResponseCollector::with_limit(bytes_max));
+    let mut responses = Vec::with_capacity(plan.ops.len());
+    let mut collector = ResponseCollector::with_limit(bytes_max);
     for op in plan.ops {
         let Some(Request::RequestRange(request)) = &op.request else {
             return Ok(Err(Refusal::Unsupported));
@@ -186,7 +187,8 @@ pub(crate) fn estimate_response_bytes(
             }
             Some(Request::RequestDeleteRange(delete)) => {
                 if delete.prev_kv {
-                    let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+                    let key = delete.key.clone();
+                    let range_end = delete.range_end.clone();
                     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
                     let (records, encoded, _) = measure(&range)?;
                     bytes += encoded + records * PREV_KV_OVERHEAD;
@@ -254,7 +256,8 @@ impl<'a> TxnPlan<'a> {
 
     /// Returns the operations of this branch and its nested branches, in execution order.
     fn flatten(&self) -> Vec<&'a RequestOp> {
-        let (mut nested, mut flat) = (self.nested.iter(), Vec::new());
+        let mut nested = self.nested.iter();
+        let mut flat = Vec::new();
         for op in self.ops {
             if let Some(Request::RequestTxn(_)) = op.request {
                 flat.extend(nested.next().expect("every nested transaction has a plan").flatten());

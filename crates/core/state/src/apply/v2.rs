@@ -78,7 +78,8 @@ impl ApplyContext<'_> {
             self.write_chunk(&OwnCommand::V2(request.clone()).into())?;
             let chunk = v2store::apply(self.batch.tables_mut(), &request, bytes_max)?;
             self.track_v2_write(&request, chunk.events);
-            (self.v2, remaining) = (chunk.summary, chunk.continuation);
+            self.v2 = chunk.summary;
+            remaining = chunk.continuation;
         }
         Ok(first_chunk.result)
     }

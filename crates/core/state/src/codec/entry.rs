@@ -24,7 +24,8 @@ const MARKER_DEPTH: usize = 101;
 const LEVEL_MARKER: [u8; 2 * MARKER_DEPTH] = {
     const FIELD: u8 = 15 << 3;
     // Wire types 3 and 4 start and end a group.
-    let (begin, end) = (FIELD | 3, FIELD | 4);
+    let begin = FIELD | 3;
+    let end = FIELD | 4;
     let mut marker = [end; 2 * MARKER_DEPTH];
     let mut depth = 0;
     while depth < MARKER_DEPTH {

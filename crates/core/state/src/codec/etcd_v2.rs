@@ -168,7 +168,8 @@ impl V2Request {
 
     /// Builds the request that sets the cluster version.
     pub(crate) fn set_version(id: u64, request: &ClusterVersionSetRequest) -> Self {
-        let (path, value) = (VERSION_PATH.into(), request.ver.clone().into());
+        let path = VERSION_PATH.into();
+        let value = request.ver.clone().into();
         Self { id, method: "PUT".into(), path, value, ..Self::default() }
     }
 

@@ -168,7 +168,8 @@ impl<'a> CommandOp<'a> {
     }
 
     fn of_slow_path(command: &'a Command) -> Self {
-        let (range, alarm) = (command.range.as_ref(), command.alarm.as_ref());
+        let range = command.range.as_ref();
+        let alarm = command.alarm.as_ref();
         let special = range.and_then(Self::from_special_range);
         special
             .or(command.put.as_ref().map(Self::Put))
@@ -340,6 +341,7 @@ fn range_command(sort_target: i32, key: Vec<u8>) -> Command {
 fn alarm_command(id: u64, MembersDigest(digest): MembersDigest, version: Version) -> Command {
     let member_id =
         (u64::from(digest) << 32) | (u64::from(version.major) << 16) | u64::from(version.minor);
-    let (action, alarm) = (AlarmAction::Get.into(), AlarmType::None.into());
+    let action = AlarmAction::Get.into();
+    let alarm = AlarmType::None.into();
     Command { id, alarm: Some(AlarmRequest { action, member_id, alarm }), ..Command::default() }
 }

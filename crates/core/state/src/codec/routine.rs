@@ -97,9 +97,11 @@ mod tests {
     fn range_deletes_are_detected_standalone_and_in_transactions() {
         use proto::etcdserverpb::{DeleteRangeRequest, RequestOp, request_op::Request};
         for (range_end, expected) in [("", false), ("b", true)] {
-            let (key, range_end) = ("a".into(), range_end.into());
+            let key = "a".into();
+            let range_end = range_end.into();
             let delete = DeleteRangeRequest { key, range_end, prev_kv: true };
-            let (mut standalone, mut txn) = (Command::default(), Command::default());
+            let mut standalone = Command::default();
+            let mut txn = Command::default();
             standalone.delete_range = Some(delete.clone());
             let request = Some(Request::RequestDeleteRange(delete));
             txn.txn.get_or_insert_default().failure.push(RequestOp { request });

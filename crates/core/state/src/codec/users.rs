@@ -92,8 +92,10 @@ impl<'a> UserQuery<'a> {
 /// Replaces the plaintext [password](UserChange::password) of a command with `hash`.
 pub(crate) fn set_hash(command: &mut Command, hash: String) {
     if let Some(user) = &mut command.auth_user_add {
-        (user.password, user.hashed_password) = (String::new(), hash);
+        user.password = String::new();
+        user.hashed_password = hash;
     } else if let Some(user) = &mut command.auth_user_change_password {
-        (user.password, user.hashed_password) = (String::new(), hash);
+        user.password = String::new();
+        user.hashed_password = hash;
     }
 }

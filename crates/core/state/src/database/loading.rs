@@ -429,12 +429,14 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
     }
 
     fn flush(&mut self) -> Result<(), Fault> {
-        let (scratch, store) = (self.scratch, Arc::new(self.batch.store().clone()));
+        let scratch = self.scratch;
+        let store = Arc::new(self.batch.store().clone());
         let new_batch =
             || Group::new(&Snapshot::new(scratch.view(), Arc::clone(&store)), Heads::new());
         scratch.write(mem::replace(&mut self.batch, new_batch()).finish().0)?;
         // Start the next batch again, because it needs a view that contains the batch just written.
-        (self.batch, self.batch_bytes) = (new_batch(), 0);
+        self.batch = new_batch();
+        self.batch_bytes = 0;
         Ok(())
     }
 }

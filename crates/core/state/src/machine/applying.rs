@@ -151,7 +151,8 @@ impl Machine {
             snapshot: Snapshot::open(view)?,
         });
         let compaction = Compaction::pending(published.snapshot.store());
-        let (lease_writers, heads) = (LeaseWriterCache::default(), Heads::new());
+        let lease_writers = LeaseWriterCache::default();
+        let heads = Heads::new();
         let mut machine = Self {
             backend,
             config,
@@ -320,11 +321,17 @@ impl Machine {
         let ApplyContext { batch, members, conf_state, alarms, auth, limits, .. } = cx;
         let ApplyContext { token_changes, auth_reports, .. } = cx;
         let ApplyContext { cluster_version, downgrade, level, registry, timeline, .. } = cx;
-        let (events, compacted, stats) = (cx.events, cx.compacted, cx.stats);
-        let (applied, compacted_before, v2) = (cx.position, cx.compacted_before, cx.v2);
-        let (mixed_version, floor, divergence_risks) =
-            (cx.mixed_version, cx.floor, cx.divergence_risks);
-        let (large_revision, out_of_service) = (batch.unlisted().cloned(), cx.out_of_service);
+        let events = cx.events;
+        let compacted = cx.compacted;
+        let stats = cx.stats;
+        let applied = cx.position;
+        let compacted_before = cx.compacted_before;
+        let v2 = cx.v2;
+        let mixed_version = cx.mixed_version;
+        let floor = cx.floor;
+        let divergence_risks = cx.divergence_risks;
+        let large_revision = batch.unlisted().cloned();
+        let out_of_service = cx.out_of_service;
         let (writes, store, heads) = batch.finish();
         if results.is_some() {
             if injected_bug!(EarlyAppliedIndex) {
@@ -430,7 +437,8 @@ impl Machine {
     /// term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
         let mut commands = self.due_lease_commands(now);
-        let (keyspace, is_leader) = (&self.published.snapshot, self.is_primary());
+        let keyspace = &self.published.snapshot;
+        let is_leader = self.is_primary();
         commands.extend(
             self.compactor
                 .as_mut()

@@ -65,7 +65,8 @@ impl Published {
     /// Fails if the storage engine does. The inner error is the refusal that applying the command
     /// would return.
     pub fn precheck(&self, command: &Command) -> Result<Result<(), Refusal>, Fault> {
-        let (view, operation) = (&**self.snapshot.view(), CommandOp::of(command));
+        let view = &**self.snapshot.view();
+        let operation = CommandOp::of(command);
         if let Err(refusal) = check_alarms(&self.alarms, operation) {
             return Ok(Err(refusal));
         }
@@ -134,7 +135,8 @@ impl ApplyContext<'_> {
             check_permissions(&self.auth, self.mixed_version, self.batch.tables(), command)
                 .map(|result| result.is_ok())
         };
-        let (mut rules, operation) = (Vec::new(), CommandOp::of(command));
+        let mut rules = Vec::new();
+        let operation = CommandOp::of(command);
         if check_alarms(&self.alarms, operation).is_err() {
             let is_put = |op: &RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
             let has_only_nested_puts =
@@ -195,7 +197,8 @@ impl ApplyContext<'_> {
 
     /// Returns whether a command would change the state if alarms and permissions let it run.
     fn would_change(&self, operation: CommandOp<'_>) -> Result<bool, Fault> {
-        let (reader, view) = (self.batch.reader(), self.batch.tables());
+        let reader = self.batch.reader();
+        let view = self.batch.tables();
         let txn = match operation {
             CommandOp::Put(put) => return Ok(check_put_in_view(&reader, view, put)?.is_ok()),
             CommandOp::DeleteRange(delete) => return deletes_any(&reader, delete),
@@ -251,7 +254,10 @@ fn is_txn(op: &RequestOp) -> bool {
 fn clear_put_options(txn: &mut TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
-            Some(Request::RequestPut(put)) => (put.lease, put.prev_kv) = (0, false),
+            Some(Request::RequestPut(put)) => {
+                put.lease = 0;
+                put.prev_kv = false;
+            }
             Some(Request::RequestTxn(nested)) => clear_put_options(nested),
             _ => {}
         }

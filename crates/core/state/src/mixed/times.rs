@@ -52,7 +52,8 @@ pub(super) fn parse_expiry(text: &str) -> Option<i64> {
 }
 
 fn parse_numbers<const COUNT: usize>(text: &str, separator: char) -> Option<[i64; COUNT]> {
-    let (mut fields, mut values) = (text.split(separator), [0_i64; COUNT]);
+    let mut fields = text.split(separator);
+    let mut values = [0_i64; COUNT];
     for number in &mut values {
         *number = fields.next()?.parse::<u16>().ok()?.into();
     }

@@ -29,7 +29,8 @@ pub(crate) fn all_hold(reader: &Reader<'_>, compares: &[Compare]) -> Result<bool
 fn holds(reader: &Reader<'_>, compare: &Compare) -> Result<bool, Fault> {
     let compares_value = compare.target == i32::from(CompareTarget::Value);
     let keys = Interval::new(compare.key.clone(), compare.range_end.clone());
-    let (mut has_keys, mut all_passed) = (false, true);
+    let mut has_keys = false;
+    let mut all_passed = true;
     let mut visit = |meta: &Meta, value: &[u8]| {
         has_keys = true;
         all_passed = passes(compare, meta, value);

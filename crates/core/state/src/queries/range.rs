@@ -124,7 +124,8 @@ pub(crate) fn stream_chunk(
     let page = RangeQuery::new(request)
         .read(reader, revision, bytes_max)?
         .expect("a read without a sort memory limit always returns a result");
-    let (count, more) = (count_to_i64(page.kvs.len() as u64), page.more || page.rest.is_some());
+    let count = count_to_i64(page.kvs.len() as u64);
+    let more = page.more || page.rest.is_some();
     Ok(Ok(RangeResponse { kvs: page.kvs, count, more, ..RangeResponse::default() }))
 }
 
@@ -278,7 +279,8 @@ impl<'a> RangeQuery<'a> {
             (None, Some(counter)) => reader.count_on(&self.keys, counter)?,
             (None, None) => reader.count(&self.keys, revision)?,
         });
-        (response.kvs, response.more) = (page.kvs, page.more);
+        response.kvs = page.kvs;
+        response.more = page.more;
         Ok(Some((response, page.rest)))
     }
 
@@ -377,7 +379,9 @@ impl<'a> RangeQuery<'a> {
         reader: &Reader<'_>,
         revision: Revision,
     ) -> Result<(usize, usize, bool), Fault> {
-        let (mut records, mut bytes, mut more) = (0, 0, Ok(false));
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut more = Ok(false);
         let length = |scanned: &ScannedRecord<'_>| match scanned.whole_length() {
             _ if self.request.keys_only => Ok(scanned.key_only().len()),
             Some(length) => Ok(length),
@@ -391,7 +395,8 @@ impl<'a> RangeQuery<'a> {
             }
             match length(&scanned) {
                 Ok(length) if records < self.limit => {
-                    (records, bytes) = (records + 1, bytes + Records::encoded_len_of(length));
+                    records += 1;
+                    bytes += Records::encoded_len_of(length);
                     ControlFlow::Continue(())
                 }
                 result => {
@@ -420,9 +425,12 @@ impl<'a> RangeQuery<'a> {
         let record_memory = |record: &Record| size_of::<Record>() + record.bytes.len();
         let mut arena = Arena::new();
         let mut records: Vec<Record> = Vec::new();
-        let (mut visited, mut bytes, mut stopped_at_limit, mut fits) = (0, 0, false, true);
-        let (mut scanned_bytes, prune_at) =
-            (0, self.read_ahead().saturating_mul(2).max(PRUNE_RECORDS_MIN));
+        let mut visited = 0;
+        let mut bytes = 0;
+        let mut stopped_at_limit = false;
+        let mut fits = true;
+        let mut scanned_bytes = 0;
+        let prune_at = self.read_ahead().saturating_mul(2).max(PRUNE_RECORDS_MIN);
         let ahead = if self.can_stop_at_limit { self.read_ahead() } else { usize::MAX };
         let walk = Walk { order: Direction::Ascending, projection: self.projection, ahead };
         reader.scan(&self.keys, revision, walk, &mut |scanned| {

@@ -71,7 +71,8 @@ impl RangeRemainder {
         let (records, bytes, more) =
             RangeQuery::new(&request).measure(&reader, Revision(request.revision))?;
         let trailer = RangeResponse { more, count, ..RangeResponse::default() };
-        let (snapshot, bytes) = (published.snapshot.clone(), bytes + trailer.encoded_len());
+        let snapshot = published.snapshot.clone();
+        let bytes = bytes + trailer.encoded_len();
         let rest = Box::new(Self { snapshot, request, trailer, records, bytes });
         Ok(Ok((RangeResponse { header, kvs, ..RangeResponse::default() }, Some(rest))))
     }
@@ -116,7 +117,8 @@ impl RangeRemainder {
     /// Fails if the storage engine does, or if the records do not have the lengths that were
     /// measured from the key index.
     pub fn read(self, bytes_max: usize) -> Result<RangeFragment, Fault> {
-        let (reader, revision) = (self.snapshot.reader(), Revision(self.request.revision));
+        let reader = self.snapshot.reader();
+        let revision = Revision(self.request.revision);
         let RangePage { kvs, rest, .. } =
             RangeQuery::new(&self.request).read_in_key_order(&reader, revision, bytes_max)?;
         let trailer = if rest.is_none() { self.trailer.clone() } else { RangeResponse::default() };
@@ -162,7 +164,8 @@ fn read_halves(
     let lower = RangeRequest { range_end: split_key.clone(), ..request.clone() };
     let upper = RangeRequest { key: split_key, ..request.clone() };
     let read = |half| Some(range_first_fragment(reader, half, bytes_max.div_ceil(2)));
-    let (mut low, mut high) = (None, None);
+    let mut low = None;
+    let mut high = None;
     join_parallel(&mut || high = read(&upper), &mut || low = read(&lower));
     let (low, high) = low.zip(high).expect("join_parallel runs both functions before it returns");
     let ((mut low, low_remainder), (high, high_remainder)) = match (low?, high?) {

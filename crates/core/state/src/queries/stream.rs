@@ -67,7 +67,9 @@ impl ChunkedRange {
             return Err(StreamRefusal::Filters);
         }
         let request = RangeRequest { sort_order: i32::from(SortOrder::None), ..request };
-        let (chunk_keys, start_revision, sorted) = (FIRST_CHUNK_KEYS, None, None);
+        let chunk_keys = FIRST_CHUNK_KEYS;
+        let start_revision = None;
+        let sorted = None;
         Ok(Self {
             request,
             chunk_keys,
@@ -91,9 +93,10 @@ impl ChunkedRange {
         published: &Published,
         budget: ReadBudget,
     ) -> Result<Result<Option<Self>, Refusal>, Fault> {
-        let (reader, request) = (published.snapshot.reader(), self.request.clone());
-        let (sorted_range, start_revision) =
-            (read_sorted_range(&reader, &request, budget)?, Some(reader.newest()));
+        let reader = published.snapshot.reader();
+        let request = self.request.clone();
+        let sorted_range = read_sorted_range(&reader, &request, budget)?;
+        let start_revision = Some(reader.newest());
         Ok(sorted_range.map(|sorted_range| {
             sorted_range.map(|sorted_range| Self {
                 request,
@@ -205,7 +208,8 @@ impl ChunkedRange {
         }
         if remaining.records.len() == 0 {
             chunk.header = header(start_revision);
-            (chunk.count, chunk.more) = (count_to_i64(remaining.count), remaining.more);
+            chunk.count = count_to_i64(remaining.count);
+            chunk.more = remaining.more;
         } else {
             self.sorted = Some(remaining);
             self.adapt_chunk_size(&chunk);

@@ -124,7 +124,8 @@ impl Limits {
     }
 
     pub(crate) fn open(view: &dyn View) -> Result<Self, Fault> {
-        let (mut quotas, mut users) = (Vec::new(), BTreeMap::new());
+        let mut quotas = Vec::new();
+        let mut users = BTreeMap::new();
         let malformed = |_: prost::DecodeError| damaged(CLUSTER, "a limit is malformed");
         for_each_record(view, CLUSTER, &mut |key, value| {
             if key.starts_with(QUOTA) {
@@ -194,7 +195,8 @@ impl Limits {
             }
         }
         for (index, mut after) in new_usage.into_iter().rev() {
-            let (rule, before) = (&self.rules[index], self.used[index]);
+            let rule = &self.rules[index];
+            let before = self.used[index];
             // Deletes can only lower the usage, so scan their keys only while the usage is over the
             // limit.
             for keys in &deletes {
@@ -271,7 +273,9 @@ impl Limits {
             Err(_) if quotas.len() >= LIMITS_MAX => return Ok(Err(Refusal::LimitOutOfBounds)),
             Err(index) => (index, Self::count_usage(&batch.reader(), &quota)?),
         };
-        (quota.keys, quota.bytes, quota.counted_at) = (used.keys, used.bytes, 0);
+        quota.keys = used.keys;
+        quota.bytes = used.bytes;
+        quota.counted_at = 0;
         store_quota(&quota, batch.tables_mut());
         quotas.insert(index, quota);
         self.set_quotas(quotas);
@@ -343,7 +347,8 @@ impl QuotaRule {
 
     fn with_usage(&self, used: QuotaUsage) -> PrefixQuota {
         let mut quota = PrefixQuota::new(self.prefix.clone(), self.bytes_max, self.keys_max);
-        (quota.keys, quota.bytes) = (used.keys, used.bytes);
+        quota.keys = used.keys;
+        quota.bytes = used.bytes;
         quota
     }
 }
@@ -367,7 +372,8 @@ impl QuotaUsage {
     /// Subtracts with saturation. A corrupt value can make the counts wrong, and the member must
     /// then keep running until it is repaired.
     fn minus(self, other: Self) -> Self {
-        let (keys, bytes) = (self.keys, self.bytes);
+        let keys = self.keys;
+        let bytes = self.bytes;
         Self { keys: keys.saturating_sub(other.keys), bytes: bytes.saturating_sub(other.bytes) }
     }
 }

@@ -59,7 +59,8 @@ pub(crate) fn read_mixed_record(
         let mut fields = str::from_utf8(&record).ok()?.splitn(3, ' ');
         let version = Some(fields.next()?.parse().ok()?);
         let Some(index) = fields.next() else { return Some((version, None)) };
-        let (index, why) = (Index(index.parse().ok()?), fields.next()?.into());
+        let index = Index(index.parse().ok()?);
+        let why = fields.next()?.into();
         Some((version, Some(Arc::new(OutOfService { index, why }))))
     };
     parse().ok_or_else(|| damaged(CLUSTER, "the open version cannot be read"))

@@ -66,7 +66,8 @@ pub(crate) fn open(view: &dyn View) -> Result<Auth, Fault> {
         }
         None => 0,
     };
-    let (mut users, mut roles) = (Vec::new(), Vec::new());
+    let mut users = Vec::new();
+    let mut roles = Vec::new();
     for_each_record(view, AUTH_USERS, &mut |_, value| {
         let user = authpb::User::decode(value);
         users.push(user.map_err(|_| damaged(AUTH_USERS, "a user is malformed"))?);

@@ -32,7 +32,8 @@ fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn a_cluster_bootstrapped_as_mixed_stays_mixed_after_a_crash() {
-    let (mut world, version) = (World::new(), Version::etcd(7));
+    let mut world = World::new();
+    let version = Version::etcd(7);
     world.machine.bootstrap_as_mixed(Time::ZERO, version).expect("no faults");
     assert_eq!(world.restart(0).published().mixed_version(), Some(version));
 }

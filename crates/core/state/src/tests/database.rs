@@ -31,7 +31,8 @@ pub(super) type Visitor<'a> = &'a mut dyn FnMut(DumpItem<'_>) -> Result<(), ()>;
 pub(super) fn collect_buckets(
     dump: impl FnOnce(Visitor<'_>) -> Result<Result<(), ()>, Fault>,
 ) -> Buckets {
-    let (mut buckets, mut current) = (Buckets::new(), "");
+    let mut buckets = Buckets::new();
+    let mut current = "";
     let result = dump(&mut |item| {
         match item {
             DumpItem::BucketStart(name) => current = name,
@@ -140,7 +141,8 @@ fn key_counts_are_correct_after_a_load_in_many_batches() {
 #[test]
 fn corrupted_records_are_detected_without_a_panic() {
     let world = random_world(1);
-    let (intact, mut random) = (dumped(&world), Rng::with_seed(1));
+    let intact = dumped(&world);
+    let mut random = Rng::with_seed(1);
     for _ in 0..500 {
         let mut buckets = intact.clone();
         let versions = buckets.get_mut(KEY).expect("there are keys");
@@ -159,7 +161,8 @@ fn corrupted_records_are_detected_without_a_panic() {
 
 #[test]
 fn a_long_key_is_loaded() {
-    let (mut world, long) = (World::new(), "x".repeat(70_000));
+    let mut world = World::new();
+    let long = "x".repeat(70_000);
     world.put(&long, "1");
     world.put(&long, "2");
     let copy = loaded(&dumped(&world)).expect("the file is valid");

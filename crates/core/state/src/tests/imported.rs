@@ -63,7 +63,8 @@ fn a_permission_with_an_empty_key_grants_nothing() {
     let (_, stored) = &mut buckets.get_mut("authRoles").expect("there is a role")[0];
     let mut role = Role::decode(stored.clone()).expect("it is a role");
     let mut everything = role.key_permission[0].clone();
-    (everything.key, everything.range_end) = (vec![].into(), vec![0].into());
+    everything.key = vec![].into();
+    everything.range_end = vec![0].into();
     role.key_permission.insert(0, everything);
     *stored = role.encode_to_vec().into();
     let mut world = loaded(&buckets).expect("it is valid");

@@ -186,7 +186,8 @@ fn the_bounds_of_a_range_may_be_longer_than_any_key() {
     };
     assert_eq!(counts(&world), [(2, 1), (1, 0), (0, 0)]);
     for (key, end, created) in [("a", &*long_key, 3), (&long_key, "", 0), (&long_key, "z", 5)] {
-        let (key, range_end) = (bytes(key), bytes(end));
+        let key = bytes(key);
+        let range_end = bytes(end);
         let result = CompareResult::Less.into();
         let target_union = Some(TargetUnion::CreateRevision(created + 1));
         let target = CompareTarget::Create.into();

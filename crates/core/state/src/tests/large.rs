@@ -77,13 +77,16 @@ fn comparable_state(published: &Published) -> impl PartialEq + core::fmt::Debug 
 #[test]
 fn a_chunked_command_has_the_same_result_and_events() {
     for command in large_commands() {
-        let (mut unchunked, mut chunked) = (filled(10), with_small_batches());
-        let (whole, in_chunks) = (unchunked.apply(command.clone()), chunked.apply(command));
+        let mut unchunked = filled(10);
+        let mut chunked = with_small_batches();
+        let whole = unchunked.apply(command.clone());
+        let in_chunks = chunked.apply(command);
         assert_eq!(in_chunks.completions[0].result, whole.completions[0].result);
         assert_eq!(in_chunks.stats.operations, whole.stats.operations);
         assert_eq!(comparable_state(&in_chunks.published), comparable_state(&whole.published));
         assert!(in_chunks.events.is_empty() && whole.large_revision.is_none());
-        let (revision, events) = (whole.events[0].revision, &whole.events[0].events);
+        let revision = whole.events[0].revision;
+        let events = &whole.events[0].events;
         let keys = || events.iter().map(|event| event.key.clone());
         let (lowest, highest) = keys().min().zip(keys().max()).expect("there are events");
         assert_eq!(in_chunks.large_revision, Some(LargeRevision { revision, lowest, highest }));
@@ -153,7 +156,9 @@ fn a_response_is_read_only_for_a_waiting_caller_and_only_up_to_the_limit() {
         ([vec![op(range("k00", "")); 30], vec![op(put("a", "1"))]].concat(), false),
         ((0..KEYS).map(put_with_prev_kv).collect(), false),
     ] {
-        let (mut waiting, mut other, txn) = (filled(value_bytes), filled(value_bytes), txn_of(ops));
+        let mut waiting = filled(value_bytes);
+        let mut other = filled(value_bytes);
+        let txn = txn_of(ops);
         let predicted = read::may_exceed_response_limit(waiting.published(), &txn)
             && read::is_response_too_large(waiting.published(), &txn).expect("no faults");
         assert_eq!(predicted, is_predicted);
@@ -193,7 +198,8 @@ fn a_sorted_range_with_a_limit_keeps_only_the_first_records() {
     for (target, order) in
         [(SortTarget::Mod, SortOrder::Descend), (SortTarget::Version, SortOrder::Ascend)]
     {
-        let (sort_target, sort_order) = (target.into(), order.into());
+        let sort_target = target.into();
+        let sort_order = order.into();
         let request = RangeRequest { sort_target, sort_order, limit: 3, ..range("k", "l") };
         let expected = world.range(&request).expect("it can be read");
         let response =

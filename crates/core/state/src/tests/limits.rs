@@ -82,7 +82,8 @@ fn a_full_prefix_refuses_only_its_own_growth() {
     world.put("a/1", "12345");
     world.run(set_quota("a/", Some(12), Some(2))).unwrap();
     assert_eq!(write(&mut world, &[op(put("a/2", "1"))]), Ok(None));
-    let (revision, refused) = (world.revision(), Ok(Some(bytes("a/"))));
+    let revision = world.revision();
+    let refused = Ok(Some(bytes("a/")));
     assert_eq!(write(&mut world, &[op(put("a/2", "12"))]), refused);
     assert_eq!(write(&mut world, &[op(put("b", "")), op(put("a/3", ""))]), refused);
     assert_eq!((world.revision(), world.get("b")), (revision, None));
@@ -105,7 +106,8 @@ fn the_proposers_count_is_updated_with_later_changes() {
         for key in ["a1", "a2"] {
             world.put(key, "12345");
         }
-        let (published, requested) = (world.published(), PrefixQuota::new("a", None, Some(9)));
+        let published = world.published();
+        let requested = PrefixQuota::new("a", None, Some(9));
         let mut quota =
             published.limits().counted(&published.snapshot.reader(), &requested).unwrap();
         assert_eq!((quota.keys, quota.bytes), (2, 14));
@@ -234,7 +236,8 @@ fn expected_refusal(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
     }
     let exceeds = |max: Option<u64>, from: u64, to: u64| to > from && max.is_some_and(|m| to > m);
     let found = world.published().limits().list().quotas.into_iter().rfind(|quota| {
-        let (from, to) = (recount(&before, &quota.prefix), recount(&after, &quota.prefix));
+        let from = recount(&before, &quota.prefix);
+        let to = recount(&after, &quota.prefix);
         exceeds(quota.keys_max, from.0, to.0) || exceeds(quota.bytes_max, from.1, to.1)
     });
     found.map(|quota| quota.prefix)
@@ -251,7 +254,8 @@ fn via_snapshot(world: World) -> World {
 
 /// Makes one random change, or replaces the state machine with one that must have the same limits.
 fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
-    let (prefix, list) = (PREFIXES[random.usize(..6)], world.published().limits().list());
+    let prefix = PREFIXES[random.usize(..6)];
+    let list = world.published().limits().list();
     match random.u8(..20) {
         0..=2 => {
             let bytes_max = random.bool().then(|| random.u64(..3000));
@@ -276,7 +280,8 @@ fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
         8 => assert_eq!(loaded(&dumped(&world)).unwrap().published().limits().list(), list),
         _ => {
             let ops: Vec<_> = (0..random.usize(1..6)).map(|_| random_op(random)).collect();
-            let (expected, before) = (expected_refusal(&world, &ops), live_keys(&world));
+            let expected = expected_refusal(&world, &ops);
+            let before = live_keys(&world);
             match write(&mut world, &ops) {
                 Ok(refused) => assert_eq!(refused, expected, "{ops:?}"),
                 Err(refusal) => assert_eq!(refusal, Refusal::KeyNotFound),
@@ -294,7 +299,8 @@ fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
 fn usage_equals_a_recount_after_any_history() {
     let mut refusals = 0;
     for seed in 0..30 {
-        let (mut random, mut world) = (Rng::with_seed(seed), world());
+        let mut random = Rng::with_seed(seed);
+        let mut world = world();
         world.grant(1, 60).unwrap();
         for number in 0..150 {
             if seed % 2 == 0 {

@@ -110,7 +110,8 @@ fn members_and_their_attributes_survive_a_restart() {
     world.change(&add(8, "http://c:2380")).expect("it is new");
     world.change(&remove(8)).expect("it is there");
     let attributes = |id| {
-        let (name, client_urls) = ("first \"one\"".into(), vec!["http://a:2379".into()]);
+        let name = "first \"one\"".into();
+        let client_urls = vec!["http://a:2379".into()];
         let member_attributes = Some(Attributes { name, client_urls });
         let request = ClusterMemberAttrSetRequest { member_id: id, member_attributes };
         Command { cluster_member_attr_set: Some(request), ..Command::default() }

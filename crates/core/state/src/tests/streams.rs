@@ -142,7 +142,8 @@ fn the_fragments_of_a_response_add_up_to_its_encoding_despite_later_writes() {
     world.compact(world.revision()).expect("it is done");
     world.finish_compaction();
     for (whole, (first, mut next), bytes_max) in started {
-        let (mut bytes, mut records) = (first.encode_to_vec(), first.kvs.len());
+        let mut bytes = first.encode_to_vec();
+        let mut records = first.kvs.len();
         assert!(next.is_some());
         while let Some(rest) = next {
             assert_eq!(bytes.len() + rest.bytes(), whole.encoded_len());
@@ -196,7 +197,8 @@ fn a_range_read_in_two_halves_equals_a_plain_range() {
 fn a_read_gives_up_when_it_exceeds_its_budget() {
     let world = world();
     let all = range("00", "\0");
-    let (sort_target, sort_order) = (SortTarget::Mod.into(), SortOrder::Descend.into());
+    let sort_target = SortTarget::Mod.into();
+    let sort_order = SortOrder::Descend.into();
     let newest = RangeRequest { sort_target, sort_order, ..all.clone() };
     let few_newest = RangeRequest { limit: 3, ..newest.clone() };
     for (request, keys, bytes, is_served) in [
@@ -209,7 +211,8 @@ fn a_read_gives_up_when_it_exceeds_its_budget() {
         (&few_newest, None, 2_000, true),
         (&few_newest, Some(99), 1 << 20, false),
     ] {
-        let (state, budget) = (world.published(), ReadBudget::new(keys, bytes));
+        let state = world.published();
+        let budget = ReadBudget::new(keys, bytes);
         let response =
             RangeRemainder::start_within(state, request, budget, join_sequential).unwrap().unwrap();
         let expected = is_served.then(|| world.range(request).unwrap());

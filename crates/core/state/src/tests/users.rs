@@ -29,7 +29,8 @@ pub(super) fn with_user(user: &str, revision: u64, command: Command) -> Command 
 pub(super) fn user_add(name: &str) -> Command {
     let mut command = Command::default();
     let request = command.auth_user_add.get_or_insert_default();
-    (request.name, request.hashed_password) = (name.into(), STANDARD.encode("a hash"));
+    request.name = name.into();
+    request.hashed_password = STANDARD.encode("a hash");
     command
 }
 

@@ -84,8 +84,9 @@ impl CompactionChecks {
                 let newest = self.unverified.range(..*below).next_back();
                 io.result(*task)?.ok().and(newest).map(|&at| {
                     self.checked += 1;
-                    let (check_id, index, revision) =
-                        (io.next_id(), facts.state.applied.index.0, at.0);
+                    let check_id = io.next_id();
+                    let index = facts.state.applied.index.0;
+                    let revision = at.0;
                     let request =
                         CheckHashRequest { check_id, index, revision, is_compaction: true };
                     let broadcast =
@@ -110,7 +111,8 @@ impl CompactionChecks {
             QueryingEtcd(at, before, members, hashes, broadcast) => {
                 let responses = broadcast.wait(io)?;
                 let (hashes, missing) = add_etcd_hashes(hashes.clone(), io.node, *at, responses);
-                let (corrupt, peers) = (find_outliers(&hashes, members), hashes.len().max(1) - 1);
+                let corrupt = find_outliers(&hashes, members);
+                let peers = hashes.len().max(1) - 1;
                 if !corrupt.is_empty() {
                     let message = "Detected compaction hash mismatch";
                     Some(RaisingAlarms(PendingAlarms::new(*before, (hashes, corrupt), message)))
@@ -149,8 +151,8 @@ fn add_etcd_hashes(
     at: Revision,
     mut responses: PeerResponses,
 ) -> (Fingerprints, usize) {
-    let (own_compacted, queried) =
-        (hashes.get(&node).map(|own_compacted| own_compacted.compacted), responses.len());
+    let own_compacted = hashes.get(&node).map(|own_compacted| own_compacted.compacted);
+    let queried = responses.len();
     responses.retain(|_, response| match response {
         Ok(PeerResponse::HashReport(report)) => Some(report.compacted) == own_compacted,
         Err(TaskError::Request(RequestError::Refused(Refusal::Compacted))) => false,

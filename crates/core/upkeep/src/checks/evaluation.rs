@@ -41,7 +41,8 @@ pub(super) struct LeaderPosition {
 
 impl LeaderPosition {
     pub(super) fn of(facts: &UpkeepFacts) -> Self {
-        let (snapshot, replacements) = (&facts.state.snapshot, facts.replacements);
+        let snapshot = &facts.state.snapshot;
+        let replacements = facts.replacements;
         Self {
             revision: snapshot.revision().0,
             compacted: snapshot.compacted().0,
@@ -287,8 +288,8 @@ mod tests {
         let ahead = HashReport { newest: 13, ..INTACT };
         assert_eq!(corrupt_members_at(12, &[INTACT, ahead, INTACT]), [0]);
         // The leader has an extra write. The learner hashed before it reached the revision.
-        let (extra, early) =
-            (HashReport { hash: 2, ..INTACT }, HashReport { revision: 9, ..INTACT });
+        let extra = HashReport { hash: 2, ..INTACT };
+        let early = HashReport { revision: 9, ..INTACT };
         assert_eq!(corrupt_members_at(12, &[extra, INTACT, INTACT, early]), [0]);
     }
 
@@ -316,8 +317,8 @@ mod tests {
 
     #[test]
     fn later_revisions_and_missing_responses_are_not_mismatches() {
-        let (later, compacted) =
-            (HashReport { newest: 12, ..INTACT }, HashReport { hash: 2, compacted: 5, ..INTACT });
+        let later = HashReport { newest: 12, ..INTACT };
+        let compacted = HashReport { hash: 2, compacted: 5, ..INTACT };
         for hashes in [&[][..], &[INTACT], &[INTACT, later, compacted]] {
             assert!(corrupt_members_at(12, hashes).is_empty(), "{hashes:?}");
         }

@@ -130,8 +130,8 @@ impl KeyspaceChecks {
             if !is_requested {
                 self.timer.wait(io, facts, facts.config.checks.keyspace)?;
             }
-            let (had_unknown_alarm, replacements) =
-                (facts.has_alarm(UNKNOWN_MEMBER), facts.replacements);
+            let had_unknown_alarm = facts.has_alarm(UNKNOWN_MEMBER);
+            let replacements = facts.replacements;
             let comparison = HashComparison::start(io);
             self.initial = Some(InitialComparison {
                 comparison,
@@ -157,7 +157,8 @@ impl KeyspaceChecks {
         if initial.had_unknown_alarm && findings.explains_mismatch(&all_members) {
             self.clear_proposal = clear_unknown_alarm(io);
         } else if !initial.had_unknown_alarm && findings.corrupt == [UNKNOWN_MEMBER] {
-            let (suspects, replacements) = (findings.compared.clone(), initial.replacements);
+            let suspects = findings.compared.clone();
+            let replacements = initial.replacements;
             self.search =
                 Some(CorruptMemberSearch { suspects, replacements, retries: 0, comparison: None });
         }
@@ -221,23 +222,27 @@ impl HashComparison {
         loop {
             let next = match self {
                 Self::Starting(task) => io.result(*task)?.map(|_| {
-                    let (before, members) =
-                        (LeaderPosition::of(facts), Arc::clone(&facts.state.members));
-                    let (index, revision) = (facts.state.applied.index.0, before.revision);
+                    let before = LeaderPosition::of(facts);
+                    let members = Arc::clone(&facts.state.members);
+                    let index = facts.state.applied.index.0;
+                    let revision = before.revision;
                     let index = if injected_bug!(HashBeforeApplied) { 0 } else { index };
                     let check_id = io.next_id();
                     let request =
                         CheckHashRequest { check_id, index, revision, is_compaction: false };
                     let broadcast =
                         Broadcast::start(io, facts.members(), PeerRequest::CheckHash(request));
-                    let (has_keys, hashes, etcd_hashes) = (facts.has_keys, Vec::new(), Vec::new());
+                    let has_keys = facts.has_keys;
+                    let hashes = Vec::new();
+                    let etcd_hashes = Vec::new();
                     Self::Hashing(
                         HashRound { before, has_keys, members, hashes, etcd_hashes },
                         broadcast,
                     )
                 }),
                 Self::Hashing(round, broadcast) => {
-                    let (mut responses, revision) = (broadcast.wait(io)?, round.before.revision);
+                    let mut responses = broadcast.wait(io)?;
+                    let revision = round.before.revision;
                     let etcd_members = take_etcd_members(facts, &mut responses);
                     round.hashes = collect_hashes(io.node, revision, responses);
                     let broadcast = Broadcast::start(io, etcd_members, PeerRequest::Hash(revision));
@@ -272,7 +277,8 @@ impl HashComparison {
                     let compared: Vec<NodeId> = alarms.fingerprints.keys().copied().collect();
                     let peers = compared.iter().filter(|id| **id != io.node).count();
                     info!("number-of-peers-checked" = peers, "finished peer corruption check");
-                    let (corrupt, alarmed) = (alarms.corrupt.clone(), alarms.alarmed.clone());
+                    let corrupt = alarms.corrupt.clone();
+                    let alarmed = alarms.alarmed.clone();
                     let members = Arc::clone(members);
                     return Some(Ok(ComparisonFindings { members, compared, corrupt, alarmed }));
                 }
@@ -322,7 +328,9 @@ mod tests {
     fn a_mismatch_is_explained_only_if_all_suspects_were_compared() {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let outcome = |compared, corrupt, alarmed| {
-            let (compared, corrupt, alarmed) = (ids(compared), ids(corrupt), ids(alarmed));
+            let compared = ids(compared);
+            let corrupt = ids(corrupt);
+            let alarmed = ids(alarmed);
             let findings =
                 ComparisonFindings { members: Arc::default(), compared, corrupt, alarmed };
             (findings.explains_mismatch(&ids(&[1, 2])), findings.all_match(&ids(&[1, 2])))

@@ -122,7 +122,8 @@ enum ComparisonPhase {
 impl PeerComparisons {
     /// Shortens the intervals before the next rounds.
     pub(crate) fn speed_up(&mut self) {
-        (self.speedup, self.verified_index) = (2 * SPEEDUP, None);
+        self.speedup = 2 * SPEEDUP;
+        self.verified_index = None;
     }
 
     /// Queues a request for a comparison. It completes after the first round in which every
@@ -306,7 +307,8 @@ impl PeerComparisons {
     }
 
     fn end_round(&mut self, now: Time) -> ComparisonPhase {
-        (self.ended_at, self.speedup) = (now, self.speedup / 2);
+        self.ended_at = now;
+        self.speedup /= 2;
         ComparisonPhase::Idle
     }
 

@@ -79,8 +79,9 @@ mod tests {
     /// is different, `v` is out of service (it only votes), and `s` is silent (it does not
     /// respond). Uppercase peers run etcd.
     fn action_for(is_learner: bool, text: &str) -> MismatchAction {
-        let (mut members, mut peers, mut etcd_peers) =
-            (Members::default(), BTreeMap::new(), BTreeSet::new());
+        let mut members = Members::default();
+        let mut peers = BTreeMap::new();
+        let mut etcd_peers = BTreeSet::new();
         for (id, letter) in (0..).map(NodeId).zip("-".chars().chain(text.chars())) {
             let (peer_urls, client_urls, name) = Default::default();
             let is_learner = is_learner && id.0 == 0;

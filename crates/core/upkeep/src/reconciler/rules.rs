@@ -144,7 +144,8 @@ impl ActionPlanner<'_> {
         member: &Member,
         reason: ActionReason,
     ) -> Option<(ReconcileAction, ActionReason)> {
-        let (id, health) = (NodeId(member.id), self.health(member));
+        let id = NodeId(member.id);
+        let health = self.health(member);
         let other_healthy_voters =
             self.voters().filter(|voter| voter.id != id.0 && self.is_healthy(voter)).count();
         let keeps_quorum = member.is_learner || 2 * other_healthy_voters >= self.members.voters();
@@ -200,7 +201,8 @@ impl ActionPlanner<'_> {
         }
         // Longer names compare as higher, so `etcdd-10` is removed before `etcdd-9`.
         let voter = self.voters().min_by_key(|voter| {
-            let (priority, name) = (self.health(voter).settings.priority, &voter.name);
+            let priority = self.health(voter).settings.priority;
+            let name = &voter.name;
             let rank = (!self.health(voter).is_dead, self.is_wanted(voter), self.is_healthy(voter));
             (rank, priority, Reverse((name.len(), name)))
         })?;
@@ -303,17 +305,20 @@ mod tests {
     /// - `u`: unwanted; `r`: drained; `m`: manual (without the autopilot)
     /// - `p`: preferred (higher priority); `y`: yielding (declines leadership)
     fn planned_action(voters: u32, description: &str) -> String {
-        let (mut members, mut health) = (Members::default(), BTreeMap::new());
+        let mut members = Members::default();
+        let mut health = BTreeMap::new();
         let mut registry = proto::message!(Registry { voters: voters, replaced: (1..9).collect() });
         for (id, word) in (1..).zip(description.split(' ')) {
-            let (name, has) = (format!("m{id}"), |letter: char| word.contains(letter));
+            let name = format!("m{id}");
+            let has = |letter: char| word.contains(letter);
             registry.names.extend((!has('u')).then(|| name.clone()));
             registry.drained.extend(has('r').then_some(id));
             let member =
                 Member { id, name, is_learner: has('l'), peer_urls: vec![], client_urls: vec![] };
             members.current.insert(NodeId(id), member);
             let unresponsive_since = (has('s') || has('d')).then_some(Time::ZERO);
-            let (has_autopilot, priority) = (!has('m'), has('p').into());
+            let has_autopilot = !has('m');
+            let priority = has('p').into();
             let settings = ReconcilerSettings {
                 has_autopilot,
                 priority,
@@ -332,7 +337,9 @@ mod tests {
                 },
             );
         }
-        let (members, registry, health) = (&members, &registry, &health);
+        let members = &members;
+        let registry = &registry;
+        let health = &health;
         let planner = ActionPlanner {
             leader: NodeId(1),
             has_autopilot: true,

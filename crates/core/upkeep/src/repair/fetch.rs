@@ -45,7 +45,8 @@ enum FetchPhase {
 
 impl CopyFetch {
     pub(super) fn start(io: &mut TaskIo, voters: Vec<NodeId>) -> Self {
-        let (attempt, node) = (RepairAttempt::new(io, io.node), io.node);
+        let attempt = RepairAttempt::new(io, io.node);
+        let node = io.node;
         // This member's own data does not count toward the majority.
         let others =
             voters.iter().copied().filter(|id| *id != node || injected_bug!(OwnDigestCounted));
@@ -58,7 +59,8 @@ impl CopyFetch {
     /// holds a verified copy, and the result is its Raft snapshot metadata (`Marker`).
     pub(super) fn wait(&mut self, io: &mut TaskIo) -> Option<Result<Marker, RepairError>> {
         loop {
-            let (attempt, tally) = (self.attempt, &mut self.tally);
+            let attempt = self.attempt;
+            let tally = &mut self.tally;
             let next = match &mut self.phase {
                 FetchPhase::Preparing(broadcast) => {
                     for (id, response) in broadcast.wait(io)? {
@@ -153,7 +155,8 @@ impl DigestTally {
         }
         let digests =
             self.digests.iter().filter_map(|(id, digest)| Some((*id, (*digest)?))).collect();
-        let (voters, failures) = (self.voters.len(), self.failures.clone());
+        let voters = self.voters.len();
+        let failures = self.failures.clone();
         Err(RepairError::NoMajority { voters, digests, failures })
     }
 

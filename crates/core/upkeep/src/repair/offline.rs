@@ -62,8 +62,10 @@ impl OfflineRepair {
     /// Starts the repair of the member `node`. `seed` must be random.
     #[must_use]
     pub fn new(now: Time, node: NodeId, seed: u64) -> Self {
-        let (io, retry_deadline) = (TaskIo::new(now, node, seed), now + RETRY_TIMEOUT);
-        let (peers, phase) = (BTreeMap::new(), OfflinePhase::Waiting(now));
+        let io = TaskIo::new(now, node, seed);
+        let retry_deadline = now + RETRY_TIMEOUT;
+        let peers = BTreeMap::new();
+        let phase = OfflinePhase::Waiting(now);
         let mut repair = Self { io, retry_deadline, last_seen_peer: None, peers, phase };
         repair.handle_timeout(now);
         repair
@@ -91,7 +93,8 @@ impl OfflineRepair {
 
     /// Runs all work that is due.
     pub fn handle_timeout(&mut self, now: Time) {
-        (self.io.now, self.io.deadline) = (now, None);
+        self.io.now = now;
+        self.io.deadline = None;
         while let Some(next) = self.next_phase() {
             self.phase = next.unwrap_or_else(|error| {
                 OfflinePhase::Discarding(error, self.io.run(Task::DiscardCopy))

@@ -87,7 +87,8 @@ impl RepairRequests {
             if io.result(task)?.is_ok() && needs_repair {
                 self.request(io, io.node);
             }
-            (self.alarm_check, self.retry_at) = (None, io.now + BACKOFF_MIN);
+            self.alarm_check = None;
+            self.retry_at = io.now + BACKOFF_MIN;
         } else if needs_repair && !self.requests.contains_key(&io.node) {
             io.wait_until(self.retry_at)?;
             // Confirm the alarm with a linearizable read first. A restarted member that is

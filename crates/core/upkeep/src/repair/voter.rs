@@ -61,7 +61,8 @@ impl RetainedStates {
         if !facts.state.members.current.contains_key(&NodeId(step.member)) {
             return Err(RequestError::Refused(Refusal::MemberNotFound).into());
         }
-        let (repair_id, expires_at) = (step.repair_id, io.now + IDLE_MAX);
+        let repair_id = step.repair_id;
+        let expires_at = io.now + IDLE_MAX;
         self.0.insert(
             NodeId(step.member),
             RetainedState { repair_id, expires_at, ..RetainedState::default() },
@@ -107,7 +108,8 @@ impl RetainedStates {
             return Some(Err(RepairError::NoState));
         };
         send_copy.id.get_or_insert_with(|| {
-            let (to, header) = (NodeId(step.member), copy_header(step.repair_id));
+            let to = NodeId(step.member);
+            let header = copy_header(step.repair_id);
             io.run(Task::SendCopy { to, header, state: Arc::clone(state) })
         });
         send_copy.response()

@@ -73,7 +73,8 @@ impl TestStore {
     }
 
     pub(super) fn records(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let (mut all, every) = (Vec::new(), (Bound::Unbounded, Bound::Unbounded));
+        let mut all = Vec::new();
+        let every = (Bound::Unbounded, Bound::Unbounded);
         let visit = &mut |key: &[u8], value: &[u8]| {
             all.push((key.to_vec(), value.to_vec()));
             Step::Next
@@ -87,7 +88,8 @@ impl TestStore {
 
 pub(super) fn request(line: &str) -> Request {
     let mut words = line.split(' ');
-    let (method, path) = (words.next().expect("a method"), words.next().expect("a path"));
+    let method = words.next().expect("a method");
+    let path = words.next().expect("a path");
     let method = match method {
         "PUT" => Method::Put,
         "POST" => Method::Post,
@@ -117,7 +119,8 @@ fn show(result: Result<Option<Event>, Rejection>) -> String {
     match result {
         Ok(Some(event)) => {
             let previous = event.previous.as_ref().map(|node| format!(" was {}", show_node(node)));
-            let (action, node) = (event.action().name(), show_node(&event.node));
+            let action = event.action().name();
+            let node = show_node(&event.node);
             format!("{action} {node}{}", previous.unwrap_or_default())
         }
         Ok(None) => "nothing".into(),

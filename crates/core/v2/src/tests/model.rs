@@ -37,7 +37,8 @@ impl Model {
     }
 
     fn remove(&mut self, path: &str) -> bool {
-        let (exists, prefix) = (self.nodes.remove(path).is_some(), format!("{path}/"));
+        let exists = self.nodes.remove(path).is_some();
+        let prefix = format!("{path}/");
         self.nodes.retain(|other, _| !other.starts_with(&prefix));
         self.events += u64::from(exists);
         exists
@@ -63,9 +64,10 @@ fn flatten(listing: &Listing, into: &mut BTreeMap<String, (bool, i64)>) {
 
 #[test]
 fn the_store_matches_the_model_with_and_without_incremental_removal() {
-    let (mut random, mut model) = (Rng::with_seed(2), Model::default());
-    let (mut unbounded, mut incremental) =
-        (TestStore::new(), TestStore { bytes_max: 1, ..TestStore::new() });
+    let mut random = Rng::with_seed(2);
+    let mut model = Model::default();
+    let mut unbounded = TestStore::new();
+    let mut incremental = TestStore { bytes_max: 1, ..TestStore::new() };
     for now in 1..1500 {
         let names = ["/a", "/a!", "/a0", "/b"];
         let path: String = (0..random.u8(1..4)).map(|_| names[random.usize(..4)]).collect();
@@ -79,7 +81,8 @@ fn the_store_matches_the_model_with_and_without_incremental_removal() {
         let result = unbounded.apply(&request(&line));
         assert_eq!(result.is_ok(), succeeds, "{line}");
         assert_eq!(incremental.apply(&request(&line)), result, "{line}");
-        let (store, mut nodes) = (unbounded.store(), BTreeMap::new());
+        let store = unbounded.store();
+        let mut nodes = BTreeMap::new();
         let root = store.get(&Path::key(b"/"), Scope::Tree).expect("no faults");
         flatten(&root.expect("the root exists"), &mut nodes);
         assert_eq!((&nodes, store.summary().index), (&model.nodes, 3 + model.events), "{line}");

@@ -158,7 +158,8 @@ fn a_sync_without_ttls_leaves_the_table_empty() {
 
 #[test]
 fn an_import_gives_the_same_table_from_any_log_position() {
-    let (mut early, mut late) = (TestStore::new(), TestStore::new());
+    let mut early = TestStore::new();
+    let mut late = TestStore::new();
     early.run("PUT /gone value=1 after=3");
     early.run("DELETE /gone after=4");
     assert!(early.records().is_empty());

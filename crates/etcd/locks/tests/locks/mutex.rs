@@ -21,7 +21,8 @@ type LockResult = Arc<Mutex<Option<Result<Ownership, Error<StoreError>>>>>;
 /// Spawns a task that waits for the lock.
 fn spawn_waiter(driver: &SeededExecutor, store: &MemoryKeyspace, lease: i64) -> LockResult {
     let outcome = LockResult::default();
-    let (store, result) = (store.clone(), Arc::clone(&outcome));
+    let store = store.clone();
+    let result = Arc::clone(&outcome);
     driver.spawn(async move {
         let locked = lock(&store, NAME, lease).await.map(|(lock, _)| lock);
         *result.lock() = Some(locked);

@@ -166,7 +166,8 @@ impl StoreState {
 
     fn delete(&mut self, key: &Bytes) {
         if self.keys.remove(key).is_some() {
-            let (key, mod_revision) = (key.clone(), self.revision);
+            let key = key.clone();
+            let mod_revision = self.revision;
             self.record(EventType::Delete, KeyValue { key, mod_revision, ..KeyValue::default() });
         }
     }

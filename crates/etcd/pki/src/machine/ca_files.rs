@@ -68,8 +68,8 @@ impl MachineDir {
     /// Rewrites the files that are derived from the CA state. Returns the names of those that
     /// changed.
     pub fn regenerate(&self) -> Result<Vec<&'static str>, Error> {
-        let (_lock, names) =
-            (self.lock()?, [CA_FILES[0], CA_FILES[1], CA_STATE_FILE, CA_CHAIN_FILE]);
+        let _lock = self.lock()?;
+        let names = [CA_FILES[0], CA_FILES[1], CA_STATE_FILE, CA_CHAIN_FILE];
         let before = names.map(|name| (name, self.read_best_effort(name)));
         self.write_state(&self.ca_state()?)?;
         let changed = before.iter().filter(|(name, text)| *text != self.read_best_effort(name));
@@ -120,8 +120,8 @@ impl MachineDir {
     /// new CA of a rotation that is just starting.
     pub(super) fn merge_keys(&self, added: &[String; 2]) -> Result<(), Error> {
         for (name, added) in CA_KEY_FILES.into_iter().zip(added) {
-            let (added, mut existing) =
-                (bundle::keys(added), bundle::keys(&self.read_or_empty(name)?));
+            let added = bundle::keys(added);
+            let mut existing = bundle::keys(&self.read_or_empty(name)?);
             existing.retain(|key| !added.contains(key));
             self.set(name, Some(&(added.concat() + &existing.concat())))?;
         }
@@ -136,10 +136,8 @@ impl MachineDir {
         index: usize,
         stored: Option<ParsedCertificate>,
     ) -> Result<ParsedCertificate, Error> {
-        let (certificates, keys) = (
-            bundle::parse(&self.read_or_empty(CA_FILES[index])?),
-            self.read_or_empty(CA_KEY_FILES[index]),
-        );
+        let certificates = bundle::parse(&self.read_or_empty(CA_FILES[index])?);
+        let keys = self.read_or_empty(CA_KEY_FILES[index]);
         let leaf = self.certificate(Self::CERTIFICATES[index]);
         // Prefer the CA whose key this machine has, and then the CA that signed this machine's
         // certificate.

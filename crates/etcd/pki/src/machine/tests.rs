@@ -34,7 +34,9 @@ fn voter() -> (TempDir, MachineDir) {
 
 #[test]
 fn certificates_are_renewed_when_old_not_yet_valid_or_without_a_san() {
-    let ((_dir, machine), now, mut profile) = (voter(), SystemTime::now(), profile());
+    let (_dir, machine) = voter();
+    let now = SystemTime::now();
+    let mut profile = profile();
     assert_eq!(machine.renewal_reason(&profile, now + 44 * DAY), None);
     assert!(machine.renewal_reason(&profile, now + 46 * DAY).unwrap().contains("half"));
     assert!(machine.renewal_reason(&profile, now - 50 * DAY).unwrap().contains("not valid yet"));
@@ -59,9 +61,10 @@ fn renewed_serial_numbers_differ_but_keep_the_machine_prefix() {
 
 #[test]
 fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
-    let ((_dir, machine), next) = (voter(), new_keyring());
-    let (old, added) =
-        (machine.keyring().unwrap(), CertificateAuthority::generate("added").unwrap().certificate);
+    let (_dir, machine) = voter();
+    let next = new_keyring();
+    let old = machine.keyring().unwrap();
+    let added = CertificateAuthority::generate("added").unwrap().certificate;
     machine
         .set("ca.crt", Some(&(added.clone() + &machine.read_or_empty("ca.crt").unwrap())))
         .unwrap();
@@ -87,7 +90,8 @@ fn a_rotation_drops_the_old_cas_and_keys_and_keeps_an_added_ca() {
 
 #[test]
 fn a_new_ca_must_not_chain_to_the_ca_that_it_replaces() {
-    let (keyring, mut next) = (new_keyring(), CertificateAuthority::generate("next").unwrap());
+    let keyring = new_keyring();
+    let mut next = CertificateAuthority::generate("next").unwrap();
     let mut state = keyring.clone().with_client_ca(next.clone()).unwrap().state;
     next.certificate += &keyring.state.current[0];
     state.current[0] = next.certificate;
@@ -116,9 +120,10 @@ fn derived_files_are_regenerated_and_a_damaged_one_is_kept() {
 #[test]
 fn a_key_proof_needs_the_right_credential_key_and_ca() {
     let (_dir, machine) = voter();
-    let (own, state) = (machine.credential().unwrap(), machine.ca_state().unwrap());
-    let (proofs, other) =
-        (machine.proofs(&own), MachineCredential { secret: "t".into(), ..own.clone() });
+    let own = machine.credential().unwrap();
+    let state = machine.ca_state().unwrap();
+    let proofs = machine.proofs(&own);
+    let other = MachineCredential { secret: "t".into(), ..own.clone() };
     assert!(proofs.len() == 2 && proofs.iter().all(|it| it.is_valid(&own, &state)));
     assert!(!proofs[0].is_valid(&own, &new_keyring().state));
     assert!(!machine.proofs(&other)[0].is_valid(&other, &state));

@@ -97,7 +97,8 @@ impl Records {
         let encoded = self.0.get_or_insert_default();
         encoded.seal_tail();
         encoded.chunks.extend(others.chunks);
-        (encoded.tail, encoded.last_len) = (others.tail, others.last_len);
+        encoded.tail = others.tail;
+        encoded.last_len = others.last_len;
         encoded.len += others.len;
         encoded.encoded_len += others.encoded_len;
     }

@@ -79,7 +79,8 @@ fn txn(
     nested: (etcdserverpb::TxnResponse, TxnResponse),
 ) -> (etcdserverpb::TxnResponse, TxnResponse) {
     use response_op::Response as OpResponse;
-    let ((range, spliced_range), (put, spliced_put)) = (range(), put(None));
+    let (range, spliced_range) = range();
+    let (put, spliced_put) = put(None);
     let (delete, spliced_delete) = delete_range();
     let plain = [
         OpResponse::ResponseRange(range),
@@ -111,7 +112,8 @@ fn range_is_the_same_on_the_wire() {
 
 #[test]
 fn a_chunked_range_response_has_the_same_bytes() {
-    let (whole, default) = (range().1, RangeResponse::default());
+    let whole = range().1;
+    let default = RangeResponse::default();
     for header in [header(), None] {
         for kvs in [records(), Records::default()] {
             for (more, count) in [(true, 0), (false, -1), (true, 1), (false, 0)] {

@@ -22,7 +22,8 @@ type Facts = BTreeSet<String>;
 
 #[test]
 fn the_protos_match_the_descriptors_of_etcd() {
-    let (table, proto) = (facts_of_table(&table()), facts_of_proto());
+    let table = facts_of_table(&table());
+    let proto = facts_of_proto();
     let missing: Vec<_> = table.difference(&proto).collect();
     let extra: Vec<_> = proto.difference(&table).collect();
     assert!(

@@ -58,8 +58,8 @@ fn a_query_is_retried_without_edns0_if_the_server_rejects_it() {
 
 #[test]
 fn an_empty_response_counts_only_from_an_authoritative_or_recursive_server() {
-    let (lame, good) =
-        (spawn_dns_server(|_, _| {}), spawn_dns_server(|reply, _| add_records(reply, 1)));
+    let lame = spawn_dns_server(|_, _| {});
+    let good = spawn_dns_server(|reply, _| add_records(reply, 1));
     assert_eq!(count_records(&[lame, good]), Ok(1));
     assert_eq!(count_records(&[lame]), Err(format!("lookup a.test. on {lame}: lame referral")));
     let authoritative =

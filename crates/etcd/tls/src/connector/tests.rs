@@ -90,7 +90,8 @@ async fn assert_connects<S: super::Stream>(
     host: &str,
     accept: impl AsyncFn() -> S,
 ) {
-    let (plain, secured) = (format!("http://{host}"), format!("https://{host}"));
+    let plain = format!("http://{host}");
+    let secured = format!("https://{host}");
     let serving = async { send_greeting(accept().await).await };
     assert_eq!(
         tokio::join!(read_greeting(connector.clone(), &plain), serving).0,
@@ -183,13 +184,15 @@ async fn dial_errors_include_the_address() {
 
 #[tokio::test]
 async fn alpn_mismatch_and_unknown_ca_have_distinct_error_kinds() {
-    let (own, foreign) = (TlsFixture::new(), TlsFixture::new());
+    let own = TlsFixture::new();
+    let foreign = TlsFixture::new();
     for (server, protocol, kind) in [
         (&own, b"h3", ConnectErrorKind::NoApplicationProtocol),
         (&foreign, b"h2", ConnectErrorKind::UnknownCa),
     ] {
         let (client_io, server_io) = tokio::io::duplex(1 << 16);
-        let (connector, acceptor) = (own.connector(), Acceptor::new(&server.settings, &[protocol]));
+        let connector = own.connector();
+        let acceptor = Acceptor::new(&server.settings, &[protocol]);
         let (result, _) =
             tokio::join!(connector.over(client_io, "localhost"), acceptor.accept(server_io, None));
         assert_eq!(result.err().map(|error| ConnectError::of(&error).kind), Some(kind));

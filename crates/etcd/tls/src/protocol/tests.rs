@@ -101,7 +101,8 @@ fn tls_1_2_suites_have_no_record_limit() {
 
 #[tokio::test]
 async fn a_client_that_offers_only_one_of_gos_groups_connects() {
-    let (ca, directory) = (Authority::new("an authority"), tempfile::tempdir().unwrap());
+    let ca = Authority::new("an authority");
+    let directory = tempfile::tempdir().unwrap();
     let mut settings = ca.settings(directory.path(), Subject::here("server"));
     settings.trusted = None;
     let acceptor = Acceptor::new(&settings, &[]);

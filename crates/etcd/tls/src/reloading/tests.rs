@@ -21,7 +21,8 @@ struct Fixture {
 fn fixture() -> Fixture {
     let directory = TempDir::new().expect("a folder can be created");
     let file = directory.path().join("file");
-    let (path, load_count) = (file.clone(), Arc::new(AtomicUsize::new(0)));
+    let path = file.clone();
+    let load_count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&load_count);
     let reloading = Reloading::new(vec![file.clone()], move || {
         counter.fetch_add(1, Ordering::Relaxed);

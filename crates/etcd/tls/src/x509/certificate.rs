@@ -104,7 +104,8 @@ impl Certificate {
         let issuer = fields.read_element(SEQUENCE).ok_or(Malformed("issuer"))?;
         let issuer = X509Name::read(issuer.encoded)?;
         let mut validity = fields.read_nested(SEQUENCE).ok_or(Malformed("validity"))?;
-        let (not_before, not_after) = (read_time(&mut validity)?, read_time(&mut validity)?);
+        let not_before = read_time(&mut validity)?;
+        let not_after = read_time(&mut validity)?;
         let subject = fields.read_element(SEQUENCE).ok_or(Malformed("subject"))?;
         let subject = X509Name::read(subject.encoded)?;
         let key = PublicKey::read(fields.read_element(SEQUENCE).ok_or(Malformed("spki"))?)?;

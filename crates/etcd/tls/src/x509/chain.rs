@@ -102,7 +102,9 @@ impl TrustStore {
         if self.trusted.iter().any(|trusted| trusted.der == leaf.der) {
             return true;
         }
-        let (mut reached, mut others, mut signature_checks) = (vec![*leaf], others.to_vec(), 0);
+        let mut reached = vec![*leaf];
+        let mut others = others.to_vec();
+        let mut signature_checks = 0;
         while let Some(certificate) = reached.pop() {
             let mut is_issuer = |ca: &Certificate| {
                 signature_checks += usize::from(ca.subject.der == certificate.issuer.der);
@@ -210,7 +212,8 @@ impl<'a> ChainBuilder<'a> {
         // These are for the error message if no chain is found. `error` is the failure of the last
         // candidate with a valid signature. `hint` is the first candidate that was rejected, with
         // the reason.
-        let (mut error, mut hint) = (None, None);
+        let mut error = None;
+        let mut hint = None;
         let candidates = self.trusted.iter().map(|candidate| (ChainPosition::Trusted, candidate));
         let intermediates =
             self.intermediates.iter().map(|other| (ChainPosition::Intermediate, other));
@@ -314,7 +317,8 @@ impl Certificate {
     fn check_key(&self) -> Result<(), InvalidCertificate> {
         match self.key.rsa_bits() {
             Some(bits) if !RSA_BITS.contains(&bits) => {
-                let (min, max) = (RSA_BITS.start(), RSA_BITS.end());
+                let min = RSA_BITS.start();
+                let max = RSA_BITS.end();
                 let message = format!("the RSA key has {bits} bits instead of {min} to {max}");
                 Err(InvalidCertificate::other(message))
             }

@@ -68,7 +68,8 @@ impl NameConstraints {
     fn check(&self, names: &SubjectAltNames) -> Result<(), NameViolation> {
         let Self { permitted, excluded } = self;
         for address in &names.addresses {
-            let (name, bytes) = (address.to_string(), octets(*address));
+            let name = address.to_string();
+            let bytes = octets(*address);
             if !permitted.networks.is_empty() && !is_permitted(&permitted.networks, &bytes) {
                 return Err(NameViolation::NotPermitted { kind: "IP address", name });
             }
@@ -294,7 +295,8 @@ fn uri_dns_name(uri: &str) -> Result<String, NameViolation> {
 /// 4.1.2).
 fn split_mailbox(mailbox: &str) -> Option<(String, &str)> {
     let is_quoted = mailbox.starts_with('"');
-    let (mut rest, mut local) = (mailbox[usize::from(is_quoted)..].chars(), String::new());
+    let mut rest = mailbox[usize::from(is_quoted)..].chars();
+    let mut local = String::new();
     let domain = loop {
         local.push(match (rest.next()?, is_quoted) {
             ('"', true) => break rest.as_str().strip_prefix('@')?,

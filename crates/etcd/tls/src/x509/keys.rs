@@ -79,7 +79,8 @@ fn check_ec_point(parameters: &[u8], key: &[u8]) -> Result<(), CertificateSyntax
     // point.
     let is_on_curve = unsafe {
         let point = aws_lc::EC_POINT_new(group());
-        let (data, length) = (key.as_ptr(), key.len());
+        let data = key.as_ptr();
+        let length = key.len();
         let is_decoded = !point.is_null()
             && aws_lc::EC_POINT_oct2point(group(), point, data, length, ptr::null_mut()) == 1;
         aws_lc::EC_POINT_free(point);

@@ -92,7 +92,9 @@ impl RsaScheme {
 impl HashAlgorithm {
     fn digest(self, message: &[u8]) -> ([u8; DIGEST_BYTES_MAX], usize) {
         let mut digest = [0; DIGEST_BYTES_MAX];
-        let (data, length, out) = (message.as_ptr(), message.len(), digest.as_mut_ptr());
+        let data = message.as_ptr();
+        let length = message.len();
+        let out = digest.as_mut_ptr();
         // SAFETY: `data` has `length` bytes, and each function writes at most `DIGEST_BYTES_MAX`
         // bytes to `out`, which has as many.
         unsafe {
@@ -173,8 +175,10 @@ impl Drop for RsaKey {
 pub(super) fn verify(key: &[u8], scheme: RsaScheme, message: &[u8], signature: &[u8]) -> bool {
     let Some(key) = RsaKey::parse_public(key) else { return false };
     let (digest, length) = scheme.hash.digest(message);
-    let (digest, rsa) = (digest.as_ptr(), key.0.as_ptr());
-    let (data, signature_len) = (signature.as_ptr(), signature.len());
+    let digest = digest.as_ptr();
+    let rsa = key.0.as_ptr();
+    let data = signature.as_ptr();
+    let signature_len = signature.len();
     // SAFETY: the key is valid until the end of this function, `digest` has `length` bytes and
     // `data` has `signature_len` bytes. Neither function writes to them.
     let verified = unsafe {
@@ -205,9 +209,11 @@ pub(super) fn verify(key: &[u8], scheme: RsaScheme, message: &[u8], signature: &
 fn sign(key: &[u8], scheme: RsaScheme, message: &[u8]) -> Option<Vec<u8>> {
     let key = RsaKey::parse_private(key)?;
     let (digest, length) = scheme.hash.digest(message);
-    let (digest, rsa) = (digest.as_ptr(), key.0.as_ptr());
+    let digest = digest.as_ptr();
+    let rsa = key.0.as_ptr();
     let mut signature = vec![0; key.bits().div_ceil(8)];
-    let (out, capacity) = (signature.as_mut_ptr(), signature.len());
+    let out = signature.as_mut_ptr();
+    let capacity = signature.len();
     // SAFETY: the key is valid until the end of this function, and `digest` has `length` bytes.
     // `out` has `capacity` bytes, which is the size of the modulus, and exactly what both functions
     // write.
@@ -221,7 +227,8 @@ fn sign(key: &[u8], scheme: RsaScheme, message: &[u8]) -> Option<Vec<u8>> {
             Padding::Pss => {
                 let mut written = 0;
                 let hash = scheme.hash.evp_md();
-                let (written, salt) = (&raw mut written, PSS_SALT_LENGTH_DIGEST);
+                let written = &raw mut written;
+                let salt = PSS_SALT_LENGTH_DIGEST;
                 aws_lc::RSA_sign_pss_mgf1(
                     rsa, written, out, capacity, digest, length, hash, hash, salt,
                 )

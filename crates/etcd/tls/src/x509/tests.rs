@@ -73,7 +73,8 @@ fn verify_case(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
         all.iter().map(|der| Certificate::parse(der).map_err(|error| error.to_string())).collect()
     };
     let read = || {
-        let (intermediates, trusted) = (read_all(&case.intermediates)?, read_all(&case.trusted)?);
+        let intermediates = read_all(&case.intermediates)?;
+        let trusted = read_all(&case.trusted)?;
         Ok::<_, String>((
             read_all(&[certificate])?.remove(0),
             intermediates,

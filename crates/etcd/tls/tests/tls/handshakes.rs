@@ -37,7 +37,8 @@ async fn rejection_reason(server: &Settings, client: &Settings) -> String {
 #[tokio::test]
 async fn valid_certificates_are_accepted() {
     let pki = TestPki::new();
-    let (server, client) = (pki.valid_settings("server"), pki.valid_settings("client"));
+    let server = pki.valid_settings("server");
+    let client = pki.valid_settings("client");
     assert_eq!(handshake(&server, &client).await, ACCEPTED);
 }
 
@@ -129,7 +130,8 @@ async fn revoked_client_and_server_certificates_are_rejected() {
     let list = pki.write("revoked.crl", pki.ca.revoke(&[]));
     let server = Settings { revoked: Some(list.clone()), ..pki.valid_settings("server") };
     let revoked_client = pki.settings(Some(certified.write(pki.directory(), "lost")));
-    let (server_side, client_side) = (acceptor(&server), connector(&revoked_client));
+    let server_side = acceptor(&server);
+    let client_side = connector(&revoked_client);
     assert_eq!(run_handshake(&server_side, &client_side).await, ACCEPTED);
 
     fs::write(&list, pki.ca.revoke(&[certified.serial])).expect("the file is writable");
@@ -207,8 +209,10 @@ async fn a_certificate_must_be_valid_for_the_clients_address_if_that_is_required
 #[tokio::test]
 async fn changed_files_are_reloaded_and_invalid_ones_are_ignored() {
     let pki = TestPki::new();
-    let (server, client) = (pki.valid_settings("server"), pki.valid_settings("client"));
-    let (server_side, client_side) = (acceptor(&server), connector(&client));
+    let server = pki.valid_settings("server");
+    let client = pki.valid_settings("client");
+    let server_side = acceptor(&server);
+    let client_side = connector(&client);
     let is_accepted = async || run_handshake(&server_side, &client_side).await == ACCEPTED;
     assert!(is_accepted().await, "all certificates are valid");
 
@@ -254,16 +258,18 @@ async fn only_enabled_versions_are_used() {
         protocol: Protocol::of(min, max, &[]).expect("the versions exist"),
         ..pki.valid_settings("member")
     };
-    let (old, new) = (with_versions("", "TLS1.2"), with_versions("TLS1.3", ""));
+    let old = with_versions("", "TLS1.2");
+    let new = with_versions("TLS1.3", "");
     assert_eq!(rejection_reason(&new, &old).await, "tls: client offered only unsupported versions");
     let (client_io, server_io) = duplex(64 << 10);
-    let (server, client) = (acceptor(&with_versions("", "")), connector(&old));
+    let server = acceptor(&with_versions("", ""));
+    let client = connector(&old);
     let config = client.config().expect("it can be used");
     let name = ServerName::try_from("localhost").expect("a name");
     let connecting = tokio_rustls::TlsConnector::from(config).connect(name, client_io);
     let (server_result, client_result) = tokio::join!(server.accept(server_io, None), connecting);
-    let (server_result, _) =
-        (server_result.expect("both have TLS 1.2"), client_result.expect("both have TLS 1.2"));
+    let server_result = server_result.expect("both have TLS 1.2");
+    let _ = client_result.expect("both have TLS 1.2");
     let (_, connection) = server_result.get_ref();
     assert_eq!(connection.protocol_version(), Some(ProtocolVersion::TLSv1_2));
     assert_eq!(connection.alpn_protocol(), Some(&b"h2"[..]));

@@ -41,7 +41,8 @@ async fn a_crl_closes_the_incoming_and_outgoing_connections_of_its_certificates(
         let outgoing = connector.guard((), &chain(certified)).expect("it has revocations");
         [acceptor.revocations().guard_chain((), &chain(certified)), outgoing]
     };
-    let (kept_connections, lost_connections) = (open(&kept), open(&lost));
+    let kept_connections = open(&kept);
+    let lost_connections = open(&lost);
     pki.write("crl", pki.ca.revoke(&[lost.serial]));
     for connection in &lost_connections {
         soon(connection.revoked()).await;
@@ -55,7 +56,8 @@ async fn a_crl_closes_the_incoming_and_outgoing_connections_of_its_certificates(
 
 #[tokio::test]
 async fn a_bundle_closes_the_connections_of_a_missing_ca_unless_their_key_is_spared() {
-    let (pki, new_ca) = (TestPki::new(), Authority::new("a new authority"));
+    let pki = TestPki::new();
+    let new_ca = Authority::new("a new authority");
     pki.write("ca.pem", pki.ca.certificate() + &new_ca.certificate());
     let acceptor = Acceptor::new(&pki.valid_settings("own"), &[]);
     tokio::spawn(acceptor.monitor_trust());
@@ -93,7 +95,8 @@ async fn an_unreadable_or_invalid_file_closes_no_connection() {
 async fn admits(pki: &TestPki, ca: &Authority, bundle: &str, crl: &str) -> Result<bool, String> {
     let client = ca.certify(Subject::here("client")).write(pki.directory(), "client");
     let client = Connector::new(&pki.settings(Some(client)), &[]);
-    let (trusted, revoked) = (Some(pki.write("bundle", bundle)), Some(pki.write("crl", crl)));
+    let trusted = Some(pki.write("bundle", bundle));
+    let revoked = Some(pki.write("crl", crl));
     let server = Settings { trusted, revoked, asks_clients: true, ..pki.valid_settings("own") };
     let server = Acceptor::new(&server, &[]);
     server.config().map_err(|error| error.to_string())?;
@@ -107,14 +110,16 @@ fn pem_crl(ca: &Authority, serials: &[u64]) -> String {
 
 #[tokio::test]
 async fn no_block_of_a_bundle_or_a_crl_file_is_skipped() {
-    let (pki, other) = (TestPki::new(), Authority::new("another authority"));
+    let pki = TestPki::new();
+    let other = Authority::new("another authority");
     let layouts: [fn(&str, &str) -> String; 4] = [
         |wanted, rest| format!("\u{feff}{wanted}{rest}"),
         |wanted, rest| format!("{}{wanted}", rest.trim()),
         |wanted, rest| format!("{rest}{}", wanted.replace('\n', "\n\n")),
         |wanted, rest| format!("---BEGIN MANAGED BLOCK---\n\n{wanted}\n{rest}"),
     ];
-    let (empty_crl, all_serials) = (pem_crl(&other, &[]), Vec::from_iter(1000..1100));
+    let empty_crl = pem_crl(&other, &[]);
+    let all_serials = Vec::from_iter(1000..1100);
     for layout in layouts {
         let bundle = layout(&pki.ca.certificate(), &other.certificate());
         assert_eq!(admits(&pki, &pki.ca, &bundle, &empty_crl).await, Ok(true), "{bundle}");
@@ -139,7 +144,8 @@ async fn a_damaged_bundle_does_not_hold_back_a_revocation() {
 
 #[tokio::test(start_paused = true)]
 async fn connections_that_need_an_approval_stay_open_until_it_is_granted() {
-    let (pki, (approval, mut requests)) = (TestPki::new(), CloseApproval::channel());
+    let pki = TestPki::new();
+    let (approval, mut requests) = CloseApproval::channel();
     let settings = Settings { close_approval: Some(approval), ..pki.valid_settings("own") };
     let acceptor = Acceptor::new(&settings, &[]);
     let peer = chain(&pki.ca.certify(Subject::here("peer")));

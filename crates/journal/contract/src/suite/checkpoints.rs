@@ -76,7 +76,9 @@ pub(super) fn a_trim_keeps_the_newest_checkpoint_and_later_entries(world: &mut d
     let journal = &mut *create_with_leader(world, "trimmed");
     append(journal, 2, 4);
     let before = append(journal, 5, 7);
-    let [abandoned, old, newest] = [checkpoint(1, 2), checkpoint(2, 3), checkpoint(3, 5)];
+    let abandoned = checkpoint(1, 2);
+    let old = checkpoint(2, 3);
+    let newest = checkpoint(3, 5);
     put_pieces(journal, abandoned);
     assert_eq!(journal.trim(FENCE), Ok(before));
     assert_eq!(journal.piece(abandoned.id, 0), Ok(None));
@@ -85,7 +87,8 @@ pub(super) fn a_trim_keeps_the_newest_checkpoint_and_later_entries(world: &mut d
         journal.put_checkpoint(FENCE, stored).expect("the checkpoint is complete");
     }
     let after = journal.trim(FENCE).expect("the fence must still be current");
-    let (index, bytes) = (newest.position.index, after.bytes);
+    let index = newest.position.index;
+    let bytes = after.bytes;
     let expected =
         Head { commit: index, trimmed: index, bytes, checkpoint: Some(newest), ..before };
     assert_eq!(after, expected);

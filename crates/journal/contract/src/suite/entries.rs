@@ -109,7 +109,8 @@ pub(super) fn clusters_do_not_affect_each_other(world: &mut dyn World) {
         put_pieces(&mut **journal, checkpoint(1, 2));
     }
     let [changed, untouched] = &mut journals;
-    let (changed, untouched) = (&mut **changed, &mut **untouched);
+    let changed = &mut **changed;
+    let untouched = &mut **untouched;
     let before = read(untouched, 1, usize::MAX);
     append(changed, 4, 4);
     put_pieces(changed, checkpoint(2, 4));

@@ -62,7 +62,9 @@ pub(super) fn acquiring_a_term_requires_an_unchanged_head(world: &mut dyn World)
     assert_eq!(head(journal), seen);
 
     let acquired = journal.acquire(&seen, Term(5), OTHER_MEMBER).expect("the head is unchanged");
-    let (term, leader, last) = (Term(5), Some(OTHER_MEMBER), Index(4));
+    let term = Term(5);
+    let leader = Some(OTHER_MEMBER);
+    let last = Index(4);
     assert_eq!(
         acquired,
         Head { term, leader, last, beat: acquired.beat, bytes: acquired.bytes, ..seen }

@@ -97,7 +97,8 @@ fn a_warning_before_the_commit_does_not_fail_a_write() {
 
 #[test]
 fn new_connections_avoid_a_host_that_lacks_the_newer_data() {
-    let (current, deposed) = (Postgres::start(), Postgres::start());
+    let current = Postgres::start();
+    let deposed = Postgres::start();
     create_with_leader(&current.url(), "a").put_piece(CheckpointId(1), 0, b"piece").unwrap();
     let url = url_for(&[current.address(), deposed.address()]);
     let database = Database::new(&url, "a", None).unwrap();

@@ -13,7 +13,8 @@ use crate::{FENCE, append, create_with_leader, expect_unknown_outcome, open};
 #[test]
 fn members_that_start_concurrently_create_the_tables_once() {
     let server = Postgres::start();
-    let (url, start) = (&server.url(), &Barrier::new(8));
+    let url = &server.url();
+    let start = &Barrier::new(8);
     thread::scope(|scope| {
         for member in 0..8 {
             scope.spawn(move || {
@@ -114,8 +115,8 @@ fn trimmed_space_is_reused_without_autovacuum() {
         let mut batch = Batch::opening(FENCE.term, Index(round));
         batch.entries[0].data = data.clone().into();
         journal.append(FENCE, &batch).unwrap();
-        let (id, position) =
-            (CheckpointId(round), Position { term: FENCE.term, index: batch.last() });
+        let id = CheckpointId(round);
+        let position = Position { term: FENCE.term, index: batch.last() };
         journal.put_piece(id, 0, &data).unwrap();
         let checkpoint = Checkpoint { id, position, pieces: 1, bytes: data.len() as u64 };
         journal.put_checkpoint(FENCE, checkpoint).unwrap();
@@ -132,8 +133,8 @@ fn trimmed_space_is_reused_without_autovacuum() {
 fn appends_do_not_scan_old_row_versions_while_a_snapshot_is_open() {
     const APPENDS: u64 = 4_000;
     let server = Postgres::start_with(ServerTls::Off, &["max_prepared_transactions=1"]);
-    let (mut journal, mut other) =
-        (create_with_leader(&server.url(), "a"), open(&server.url(), "a"));
+    let mut journal = create_with_leader(&server.url(), "a");
+    let mut other = open(&server.url(), "a");
     for after in 1..=APPENDS {
         if after == 300 {
             // Like an open snapshot, a prepared transaction makes the server retain all later row

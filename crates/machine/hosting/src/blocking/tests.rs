@@ -162,8 +162,10 @@ fn work_that_runs_inline_keeps_its_order() {
 /// must be observed in the order in which the work was added.
 #[test]
 fn inline_work_does_not_overtake_the_workers_reports() {
-    let (queue, reports) = (Arc::new(queue()), Arc::new(queue()));
-    let (worker_queue, worker_reports) = (Arc::clone(&queue), Arc::clone(&reports));
+    let reports = Arc::new(queue());
+    let queue = Arc::new(queue());
+    let worker_queue = Arc::clone(&queue);
+    let worker_reports = Arc::clone(&reports);
     let thread = thread::spawn(move || {
         let mut work = VecDeque::new();
         while let Some(owner) = worker_queue.wait_for_work(&mut work) {

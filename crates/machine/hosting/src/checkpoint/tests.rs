@@ -22,7 +22,8 @@ impl Records for VecRecords {
 }
 
 fn marker() -> Marker {
-    let (voters, learners) = (vec![NodeId(3), NodeId(u64::MAX)], vec![NodeId(5)]);
+    let voters = vec![NodeId(3), NodeId(u64::MAX)];
+    let learners = vec![NodeId(5)];
     let conf_state = ConfState { voters, learners, ..ConfState::default() };
     Marker { position: Position { term: Term(2), index: Index(90) }, conf_state }
 }

@@ -102,8 +102,9 @@ impl ModelTest {
     }
 
     fn append(&mut self) -> Result<(), Fault> {
-        let (last, commit, floor) =
-            (self.current().last(), self.hard_state().commit.0, self.commit_floor());
+        let last = self.current().last();
+        let commit = self.hard_state().commit.0;
+        let floor = self.commit_floor();
         let truncates = last > floor && self.random.u64(..4) == 0;
         if truncates || self.random.u64(..10) == 0 {
             self.term += 1;
@@ -135,7 +136,8 @@ impl ModelTest {
 
     /// Trims up to a committed entry, as a member does.
     fn trim(&mut self) -> Result<(), Fault> {
-        let (from, commit) = (self.marker.position.index.0, self.hard_state().commit.0);
+        let from = self.marker.position.index.0;
+        let commit = self.hard_state().commit.0;
         if commit <= from {
             return Ok(());
         }
@@ -154,7 +156,9 @@ impl ModelTest {
 
     /// Installs a marker above the commit index, sometimes also above the last entry.
     fn install(&mut self) -> Result<(), Fault> {
-        let (last, newest, floor) = (self.current().last(), self.hard_state(), self.commit_floor());
+        let last = self.current().last();
+        let newest = self.hard_state();
+        let floor = self.commit_floor();
         let index = floor + 1 + self.random.u64(..last - floor + 20);
         self.term += 1;
         let marker = marker(self.term, index);
@@ -178,7 +182,8 @@ impl ModelTest {
         }
         self.is_power_cut_armed = false;
         let reopened = open_log(subject);
-        let (marker, commit) = (reopened.marker.position.index, reopened.hard_state.commit);
+        let marker = reopened.marker.position.index;
+        let commit = reopened.hard_state.commit;
         assert!(marker <= commit, "seed {}: {marker} is not committed", self.seed);
         let state_index = self.matching_state(&reopened);
         self.states = vec![self.states.swap_remove(state_index)];
@@ -207,7 +212,8 @@ impl ModelTest {
     /// Returns the index into `states` of the newest state that matches the reopened log.
     fn matching_state(&self, reopened: &Opened) -> usize {
         let reader = reopened.log.reader();
-        let ((first, last), actual) = (reader.bounds(), read_all_entries(&*reader));
+        let (first, last) = reader.bounds();
+        let actual = read_all_entries(&*reader);
         let matching_hard_state =
             self.hard_states.iter().find(|(_, state)| *state == reopened.hard_state);
         let Some((appended_at, _)) = matching_hard_state else {

@@ -98,8 +98,10 @@ impl LogHistory {
 
 impl ExpectedLogState {
     fn read_from(opened: &Opened) -> Self {
-        let (reader, mut entries) = (opened.log.reader(), Vec::new());
-        let (first, last) = (opened.marker.position.index.next(), opened.last.index);
+        let reader = opened.log.reader();
+        let mut entries = Vec::new();
+        let first = opened.marker.position.index.next();
+        let last = opened.last.index;
         if first <= last {
             entries = reader.read(first, last, usize::MAX).expect("a log that opens is readable");
         }
@@ -108,7 +110,8 @@ impl ExpectedLogState {
 
     /// Replaces the uncommitted entries with new ones from the next term, and commits most of them.
     fn append(&mut self, log: &mut dyn RaftLog) {
-        let (term, commit) = (Term(self.hard_state.term.0 + 1), self.hard_state.commit.0);
+        let term = Term(self.hard_state.term.0 + 1);
+        let commit = self.hard_state.commit.0;
         let entry = |index| Entry {
             kind: EntryKind::Normal,
             term,

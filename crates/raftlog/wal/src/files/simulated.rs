@@ -240,7 +240,8 @@ impl SimulatedDisk {
     fn new_handle(&self, state: &mut SimulatedDiskState, inode: u64) -> io::Result<Box<dyn File>> {
         state.file_data(inode)?.handles += 1;
         state.next_handle += 1;
-        let (handle, boot_count) = (state.next_handle, state.boot_count);
+        let handle = state.next_handle;
+        let boot_count = state.boot_count;
         Ok(Box::new(SimulatedFile { disk: self.clone(), inode, handle_id: handle, boot_count }))
     }
 }
@@ -298,7 +299,8 @@ impl Files for SimulatedDisk {
         let mut state = self.state();
         let outcome = state.next_outcome(DiskCallKind::Namespace)?;
         let inode = state.find(from)?;
-        let ((parent, removed), (parent_to, added)) = (state.parent(from)?, state.parent(to)?);
+        let (parent, removed) = state.parent(from)?;
+        let (parent_to, added) = state.parent(to)?;
         assert_eq!(parent, parent_to, "cannot rename across directories");
         let replaced = state.directory(parent)?.names.get(&added).copied();
         if let Some(Inode::Directory(replaced)) =
@@ -549,7 +551,8 @@ impl SimulatedDiskState {
         if !self.misdirect_pending || written.is_empty() {
             return None;
         }
-        let (first, last) = (inode::sector_of(written.start), inode::sector_of(written.end - 1));
+        let first = inode::sector_of(written.start);
+        let last = inode::sector_of(written.end - 1);
         let sector = first + self.random.below((last - first + 1).min(CANDIDATE_SECTORS));
         Some((sector, self.file_data(inode).ok()?.sector(sector)))
     }

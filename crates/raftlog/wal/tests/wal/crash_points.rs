@@ -147,7 +147,8 @@ fn a_trim_does_not_sync_for_each_segment() {
     let env = WalTestEnv::new(0, 512);
     let mut log = env.create().expect("creates").log;
     append_entries(&mut *log, 200, 100);
-    let (segments, calls) = (env.segments().len(), env.disk.change_count());
+    let segments = env.segments().len();
+    let calls = env.disk.change_count();
     log.trim(&marker(1, 200)).expect("trims");
     let removed = (segments - env.segments().len()) as u64;
     assert!(env.disk.change_count() - calls < 2 * removed);

@@ -74,7 +74,8 @@ fn entries_that_are_read_after_a_failed_sync_are_durable() {
         env.disk.kill();
         drop(log);
         let opened = env.open().expect("opens after the kill");
-        let (entries, state) = (read_all_entries(&*opened.log.reader()), opened.hard_state);
+        let entries = read_all_entries(&*opened.log.reader());
+        let state = opened.hard_state;
         cached_entries += entries.len() - 1;
         env.disk.crash();
         drop(opened);
@@ -119,7 +120,8 @@ fn a_full_disk_is_a_fault_and_loses_nothing() {
 fn a_write_waits_for_space_wherever_the_disk_fills_up() {
     let env = WalTestEnv::new(1, 2048);
     let mut log = env.create().expect("creates").log;
-    let (disk, capacity) = (env.disk.clone(), Arc::new(AtomicU64::new(2048)));
+    let disk = env.disk.clone();
+    let capacity = Arc::new(AtomicU64::new(2048));
     disk.set_capacity(2048);
     let raised = Arc::clone(&capacity);
     log.set_space_waiter(Box::new(move || {

@@ -55,7 +55,8 @@ fn a_salvage_ends_at_a_missing_segment() {
 
 #[test]
 fn a_salvage_ends_at_a_segment_of_another_log() {
-    let (env, other) = (three_segments(), WalTestEnv::new(1, 4096));
+    let env = three_segments();
+    let other = WalTestEnv::new(1, 4096);
     append_entries(&mut *other.create().expect("creates").log, 9, 1101);
     let path = &env.segments()[1];
     env.overwrite_file(path, &other.bytes(path));

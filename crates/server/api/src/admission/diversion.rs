@@ -211,10 +211,11 @@ impl Diversion {
         method: Method,
         caller: &Caller,
     ) -> DiversionFuture {
-        let (this, caller) = (Arc::clone(self), caller.clone());
+        let this = Arc::clone(self);
+        let caller = caller.clone();
         Box::pin(async move {
-            let (attempt, mut health) =
-                (CallAttempt::for_stream(method, &caller), this.subscribe());
+            let attempt = CallAttempt::for_stream(method, &caller);
+            let mut health = this.subscribe();
             let must_close = |health: &ServingHealth| match caller.moves_streams {
                 true => !health.can_keep_streams(),
                 false => {

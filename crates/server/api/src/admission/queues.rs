@@ -334,7 +334,8 @@ mod tests {
     fn cancelled_requests_leave_no_load() {
         let limiter = ConcurrencyLimiter::new(1, 0, CostModel::Weight);
         let first = limiter.try_acquire(5).unwrap();
-        let (early, late) = (waiting(&limiter, 1), waiting(&limiter, 2));
+        let early = waiting(&limiter, 1);
+        let late = waiting(&limiter, 2);
         drop(early);
         drop(first);
         drop(late);

@@ -190,8 +190,8 @@ mod tests {
         let reason =
             |end: &mut StreamEndSignal| Some(end.wait().now_or_never()?.message().to_owned());
         let no_leader = Some(error::no_leader().message().to_owned());
-        let (mut early, mut leader_optional) =
-            (open(), StreamEndSignal::new(&stopping, &stopping, None));
+        let mut early = open();
+        let mut leader_optional = StreamEndSignal::new(&stopping, &stopping, None);
         for _ in 0..LEADERLESS_CHECKS {
             assert_eq!(reason(&mut early), None);
             monitor.check(|| false);

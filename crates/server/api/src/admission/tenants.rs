@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn a_user_gets_a_burst_and_then_its_rate() {
-        let (tenants, start) = (TenantLimiter::default(), Instant::now());
+        let tenants = TenantLimiter::default();
+        let start = Instant::now();
         let admitted = |user, per_second, ms| {
             let now = start + Duration::from_millis(ms);
             (0..100).filter(|_| tenants.admit(user, per_second, now).is_ok()).count()

@@ -34,7 +34,8 @@ impl JsonLine {
         CACHED_SECOND.with_borrow_mut(|(second, text)| {
             if *second != now.as_secs() {
                 let time = Timestamp::from_second(now.as_secs().cast_signed()).unwrap_or_default();
-                (*second, *text) = (now.as_secs(), time.strftime("%FT%T.").to_string());
+                *second = now.as_secs();
+                *text = time.strftime("%FT%T.").to_string();
             }
             line.raw(text);
         });

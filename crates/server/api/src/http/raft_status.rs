@@ -20,7 +20,8 @@ pub(crate) async fn raft_status(shared: &ApiContext) -> Option<Value> {
     }
     // etcd's leader also lists itself.
     if status.leader == Some(status.id) {
-        let (matched, next) = (status.persisted.0, status.last.index.0 + 1);
+        let matched = status.persisted.0;
+        let next = status.last.index.0 + 1;
         let fields = json!({ "match": matched, "next": next, "state": "StateReplicate" });
         progress.insert(status.id.to_string(), fields);
     }

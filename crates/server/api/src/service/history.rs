@@ -29,7 +29,8 @@ impl HistoryService {
         }
         self.shared.linearize().await?;
         let mut map = self.times.lock().clone();
-        let (header, now_seconds) = (self.shared.header(), Timestamp::now().as_second());
+        let header = self.shared.header();
+        let now_seconds = Timestamp::now().as_second();
         // Add a sample for the current revision, so that the writes of the current second have a
         // time too.
         map.record(TimeSample::new(now_seconds + 1, header.revision));

@@ -110,15 +110,18 @@ impl KvService {
             .map_err(error::from_refusal)?;
         let key = request.key.clone();
         self.shared.activity.count_key(&key, || received(request.encoded_len()));
-        let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
+        let service = self.clone();
+        let connection = Arc::clone(&caller.connection);
         // All chunks are read at the revision of the first one, and the client can delay that first
         // read. The permission may be revoked meanwhile, so the first read checks it again.
         let flow = self.shared.queues.flow(caller, identity.user());
-        let (pending_check, sort_memory) = (Some((identity, request)), Grant::default());
+        let pending_check = Some((identity, request));
+        let sort_memory = Grant::default();
         let chunks = Some(RangeStreamState { range, flow, pending_check, sort_memory });
         let chunks = stream::try_unfold((chunks, None), move |(chunks, unsent)| {
-            let (service, connection, key) =
-                (service.clone(), Arc::clone(&connection), key.clone());
+            let service = service.clone();
+            let connection = Arc::clone(&connection);
+            let key = key.clone();
             async move {
                 // The previous chunk counts against the connection's limit on unsent bytes until
                 // the client is ready for the next one.
@@ -191,7 +194,8 @@ impl KvService {
         } else {
             None
         };
-        let (header, delete_range) = (self.shared.identify(caller).await?.header(), Some(request));
+        let header = self.shared.identify(caller).await?.header();
+        let delete_range = Some(request);
         let proposed = self
             .shared
             .propose_fairly(caller, Command { header, delete_range, ..Command::default() });
@@ -256,7 +260,8 @@ impl KvService {
         request: CompactionRequest,
     ) -> Result<CompactionResponse, Status> {
         let _span = caller.traces.step("compact", || request.attributes());
-        let (revision, physical) = (Revision(request.revision), request.physical);
+        let revision = Revision(request.revision);
+        let physical = request.physical;
         let proposed = self
             .shared
             .propose_fairly(caller, Command { compaction: Some(request), ..Command::default() });
@@ -359,7 +364,8 @@ impl KvService {
         if !state::is_serializable(request) {
             self.shared.linearize_or_divert(caller).await?;
         }
-        let (identity, request) = (self.shared.identify(caller).await?, request.clone());
+        let identity = self.shared.identify(caller).await?;
+        let request = request.clone();
         let _permit = caller.connection.budget.for_a_long_answer().await;
         let flow = self.shared.queues.flow(caller, identity.user());
         let read = move |state: &Published, read_budget: ReadBudget| {

@@ -87,8 +87,8 @@ impl LeaseService {
         caller: &Caller,
         requests: Messages<LeaseKeepAliveRequest>,
     ) -> Result<Messages<LeaseKeepAliveResponse>, Status> {
-        let (end_signal, metrics) =
-            (self.shared.terminator.signal_for(caller), Arc::clone(&self.shared.metrics));
+        let end_signal = self.shared.terminator.signal_for(caller);
+        let metrics = Arc::clone(&self.shared.metrics);
         let diverted = self.shared.diversion.divert_stream(Method::LeaseLeaseKeepAlive, caller);
         let incoming = KeepAliveRequests { end_signal, requests, metrics };
         let incoming = stream::try_unfold(incoming, |mut incoming| async move {
@@ -101,8 +101,8 @@ impl LeaseService {
                 async move {
                     let (service, caller) = &*call;
                     let renewed = service.renew(caller, id).await;
-                    let (path, request) =
-                        (Method::LeaseLeaseKeepAlive.path(), LeaseKeepAliveRequest { id: id.0 });
+                    let path = Method::LeaseLeaseKeepAlive.path();
+                    let request = LeaseKeepAliveRequest { id: id.0 };
                     if renewed.is_err()
                         && let Some(mut record) = service.shared.audit(path, caller, &request)
                     {

@@ -40,7 +40,8 @@ impl LimitsService {
         // Drop this member's counters for limits that no longer exist.
         self.shared.tenants.retain(&limits);
         let mut response = LimitsResponse::default();
-        (response.header, response.limits) = (Some(self.shared.header()), Some(limits));
+        response.header = Some(self.shared.header());
+        response.limits = Some(limits);
         response
     }
 

@@ -57,7 +57,8 @@ impl KvService {
         let view_memory = self.shared.handle.memory().charge(Purpose::View, VIEW_BYTES);
         let (sender, chunks) = mpsc::channel(1);
         let bytes = remainder.bytes();
-        let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
+        let service = self.clone();
+        let connection = Arc::clone(&caller.connection);
         // While a client is not reading, its response body is not polled, so the body could never
         // time out and release the view. A separate task therefore holds the view.
         let task = tokio::spawn(async move {

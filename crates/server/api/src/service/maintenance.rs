@@ -146,7 +146,8 @@ impl MaintenanceService {
     }
 
     pub(crate) async fn hash(&self, _: &Caller, _: HashRequest) -> Result<HashResponse, Status> {
-        let (permit, pacer) = (self.hash_permit().await?, Arc::clone(self.shared.handle.pace()));
+        let permit = self.hash_permit().await?;
+        let pacer = Arc::clone(self.shared.handle.pace());
         let start = Instant::now();
         let hashed = self.shared.read(move |published| {
             let _permit = permit;
@@ -167,7 +168,8 @@ impl MaintenanceService {
         _: &Caller,
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
-        let (handle, revision) = (self.shared.handle.clone(), Revision(request.revision));
+        let handle = self.shared.handle.clone();
+        let revision = Revision(request.revision);
         self.hash_response(
             async move { handle.keyspace().hash(handle.identity().node, revision).await },
         )
@@ -181,7 +183,8 @@ impl MaintenanceService {
         _: &Caller,
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
-        let (handle, revision) = (self.shared.handle.clone(), Revision(request.revision));
+        let handle = self.shared.handle.clone();
+        let revision = Revision(request.revision);
         self.hash_response(async move { handle.keyspace().cached_hash(revision).await }).await
     }
 

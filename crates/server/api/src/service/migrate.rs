@@ -52,15 +52,18 @@ impl MigrateService {
         _: &Caller,
         request: HashRequest,
     ) -> Result<HashResponse, Status> {
-        let (id, revision) = (NodeId(request.member_id), Revision(request.revision));
+        let id = NodeId(request.member_id);
+        let revision = Revision(request.revision);
         if !self.shared.handle.cluster().peek(|state| state.members.current.contains_key(&id)) {
             return Err(error::member_not_found());
         }
         let hashed =
             self.shared.keyspace.hash(id, revision).await.map_err(error::from_read_error)?;
         let mut response = HashResponse::default();
-        (response.header, response.hash) = (Some(self.shared.header()), hashed.hash);
-        (response.compacted, response.newest) = (hashed.compacted.0, hashed.newest.0);
+        response.header = Some(self.shared.header());
+        response.hash = hashed.hash;
+        response.compacted = hashed.compacted.0;
+        response.newest = hashed.newest.0;
         Ok(response)
     }
 
@@ -86,8 +89,8 @@ impl MigrateService {
         };
         self.migrate(ClusterTransition::Reopen(version)).await?;
         let mut response = ReopenResponse::default();
-        (response.header, response.version) =
-            (Some(self.shared.header()), format_major_minor(version));
+        response.header = Some(self.shared.header());
+        response.version = format_major_minor(version);
         Ok(response)
     }
 

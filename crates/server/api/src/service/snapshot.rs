@@ -45,7 +45,8 @@ impl SnapshotService {
         _: SnapshotRequest,
     ) -> Result<Messages<SnapshotResponse>, Status> {
         let (to_client, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        let (service, mut end_signal) = (self.clone(), self.shared.terminator.signal_for(caller));
+        let service = self.clone();
+        let mut end_signal = self.shared.terminator.signal_for(caller);
         // While a client is not reading, its response stream is not polled. The download must still
         // be able to end, because a stopping member waits for all reads to finish. It therefore
         // runs in a separate task.

@@ -47,7 +47,8 @@ impl UpgradeService {
             return Err(Status::failed_precondition(format!("cannot finish: {reasons}")));
         }
         let mut response = FinishResponse::default();
-        (response.header, response.level) = (Some(self.shared.header()), status.level);
+        response.header = Some(self.shared.header());
+        response.level = status.level;
         Ok(response)
     }
 

@@ -275,10 +275,8 @@ impl AuthService {
         if self.shared.keyspace.peek(|state| state.auth.is_enabled()) {
             return Ok(());
         }
-        let (binaries, rule) = (
-            self.shared.handle.cluster().server_names().await,
-            ApplyRule::PermissionsInTransactions,
-        );
+        let binaries = self.shared.handle.cluster().server_names().await;
+        let rule = ApplyRule::PermissionsInTransactions;
         // Look for a member whose etcd release lacks some of the permission checks in transactions.
         if let Some((member, release)) = self.shared.handle.cluster().find_etcd_without(rule) {
             return Err(error::outdated_etcd(member, release, rule));

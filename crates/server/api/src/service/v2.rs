@@ -81,7 +81,8 @@ impl Store for MemberV2Store {
         let applied = handle.cluster().peek(|state| state.applied);
         let mut position = Position::default();
         position.cluster_id = handle.identity().cluster.0;
-        (position.raft_index, position.raft_term) = (applied.index.0, applied.term.0);
+        position.raft_index = applied.index.0;
+        position.raft_term = applied.term.0;
         position
     }
 
@@ -136,7 +137,9 @@ impl Session for V2Session {
         if query.is_linearizable {
             shared.linearize().await?;
         }
-        let (user, path, scope) = (self.permissions.v3_user(), &query.path, query.scope);
+        let user = self.permissions.v3_user();
+        let path = &query.path;
+        let scope = query.scope;
         // Read a single key on this thread. A directory can be large, so it is listed on the
         // blocking pool, within the memory budget.
         let single_node = shared.read_inline(|state| {
@@ -151,7 +154,8 @@ impl Session for V2Session {
             Some(result) => result,
             None => {
                 let flow = shared.queues.flow(&self.caller, user);
-                let (user, path) = (user.to_owned(), path.clone());
+                let user = user.to_owned();
+                let path = path.clone();
                 let list = move |state: &Published, read_budget: ReadBudget| {
                     read_if_permitted(state, &user, |store| {
                         let listing = store.get_within(&path, scope, read_budget.bytes)?;
@@ -178,13 +182,14 @@ impl Session for V2Session {
     async fn statistics(&self) -> Result<Statistics, Failure> {
         let V2StoreState { shared, started, gets_succeeded, gets_failed, watchers, .. } =
             &*self.store;
-        let (handle, user) = (&shared.handle, self.permissions.v3_user());
+        let handle = &shared.handle;
+        let user = self.permissions.v3_user();
         let mut stats = Statistics::default();
         stats.writes = shared.read_inline(|state| {
             read_if_permitted(state, user, |store| Ok(store.counters().clone()))
         })?;
-        let (leader_status, members) =
-            (handle.cluster().leader_status(), Arc::clone(&handle.cluster().published().members));
+        let leader_status = handle.cluster().leader_status();
+        let members = Arc::clone(&handle.cluster().published().members);
         stats.id = handle.identity().node.0;
         stats.name.clone_from(&handle.config().name);
         stats.started = Some(*started);
@@ -194,7 +199,8 @@ impl Session for V2Session {
             .and_then(|elected_at| SystemTime::now().checked_sub(elected_at.elapsed()));
         stats.members = cluster::members_to_proto(&members);
         stats.removed = members.removed.iter().map(|id| id.0).collect();
-        (stats.gets_succeeded, stats.gets_failed) = (gets_succeeded.get(), gets_failed.get());
+        stats.gets_succeeded = gets_succeeded.get();
+        stats.gets_failed = gets_failed.get();
         stats.watchers = watchers.count();
         Ok(stats)
     }
@@ -222,7 +228,8 @@ impl Session for V2Session {
 
     async fn hash(&self, password: &str) -> Result<String, Failure> {
         self.permissions.check_root()?;
-        let (passwords, password) = (&self.store.shared.logins.passwords, Password::new(password));
+        let passwords = &self.store.shared.logins.passwords;
+        let password = Password::new(password);
         let _permit = self.store.shared.login_permit(&self.caller).await?;
         Ok(passwords.hash(&password).await.map_err(identify::credential_error)?)
     }

@@ -211,7 +211,8 @@ impl WatchSession {
         self.unsent = None;
         if self.bytes_since_yield >= YIELD_AFTER_BYTES || self.time_since_yield >= YIELD_AFTER_TIME
         {
-            (self.bytes_since_yield, self.time_since_yield) = (0, Duration::ZERO);
+            self.bytes_since_yield = 0;
+            self.time_since_yield = Duration::ZERO;
             tokio::task::yield_now().await;
         }
         loop {
@@ -257,7 +258,8 @@ impl WatchSession {
     }
 
     async fn begin_response(&mut self, pending: PendingResponse) -> Result<(), Status> {
-        let (id, body) = (pending.response.id, &pending.response.body);
+        let id = pending.response.id;
+        let body = &pending.response.body;
         if matches!(body, Body::Events(_)) {
             self.check_permissions_at(pending.response.revision).await?;
         }
@@ -441,9 +443,11 @@ impl WatchSession {
         (encoder, kind, encode_time): (WatchEncoder, WatchResponseKind, Duration),
         limits: EncodeLimits,
     ) -> Result<WatchChunk, Status> {
-        let (handle, connection) = (&self.shared.handle, &self.caller.connection);
+        let handle = &self.shared.handle;
+        let connection = &self.caller.connection;
         connection.budget.to_send(PayloadKind::Changes).await;
-        let (start, id) = (Instant::now(), WatchId(encoder.watch_id()));
+        let start = Instant::now();
+        let id = WatchId(encoder.watch_id());
         let needs_blocking_pool = encoder.may_read_more_than(READS_INLINE_MAX);
         let read = move |state: &Published| encoder.next_chunk(limits, state);
         let encoded = if needs_blocking_pool {
@@ -452,7 +456,9 @@ impl WatchSession {
             let _reserved = Unsent::reserved(connection, PayloadKind::Changes, CHUNK_BYTES);
             // Read in a separate task, so that a client that stops polling cannot hold on to a read
             // permit. Dropping the `JoinSet` aborts the task.
-            let (shared, flow, mut task) = (self.shared.clone(), self.flow, JoinSet::new());
+            let shared = self.shared.clone();
+            let flow = self.flow;
+            let mut task = JoinSet::new();
             task.spawn(async move {
                 shared.read_chunk_fairly(flow, move |state| read(state).map(Ok)).await
             });
@@ -467,7 +473,8 @@ impl WatchSession {
             )
         })?;
         let elapsed = start.elapsed();
-        let (bytes, encode_time) = (chunk.fields.encoded_len(), encode_time + elapsed);
+        let bytes = chunk.fields.encoded_len();
+        let encode_time = encode_time + elapsed;
         self.watchers.count_sent(id, bytes);
         self.bytes_since_yield += bytes;
         self.time_since_yield += elapsed;

@@ -89,7 +89,8 @@ impl KvService {
     /// Adds `bytes` to the total of unmeasured responses. Returns `None` if the total would be too
     /// large, or if memory is scarce.
     fn try_unmeasured(&self, bytes: u64) -> Option<UnmeasuredWrite<'_>> {
-        let (total, memory) = (&self.shared.queues.unmeasured_bytes, self.shared.handle.memory());
+        let total = &self.shared.queues.unmeasured_bytes;
+        let memory = self.shared.handle.memory();
         if bytes == 0 {
             return Some(UnmeasuredWrite { total, bytes });
         }
@@ -142,7 +143,8 @@ impl KvService {
         caller: &Caller,
         request: &TxnRequest,
     ) -> Result<usize, Status> {
-        let (identity, request) = (self.shared.identify(caller).await?, request.clone());
+        let identity = self.shared.identify(caller).await?;
+        let request = request.clone();
         let flow = self.shared.queues.flow(caller, identity.user());
         let measure = move |state: &Published, read_budget: ReadBudget| {
             // A caller without permission must not learn any sizes. The state machine will deny its

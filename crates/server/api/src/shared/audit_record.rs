@@ -153,7 +153,8 @@ impl<'a> AuditRecord<'a> {
         let changes_keys = |key_access: &KeyAccess| {
             key_access.operation == KeyOperation::Put || key_access.deleted > Some(0)
         };
-        let (has_changed, lease) = (subject.keys.iter().any(changes_keys), subject.revoked_lease);
+        let has_changed = subject.keys.iter().any(changes_keys);
+        let lease = subject.revoked_lease;
         if let Some(lease) = lease {
             self.revision =
                 self.revision.filter(|revision| self.revocation_created_revision(lease, *revision));
@@ -194,7 +195,8 @@ impl<'a> AuditRecord<'a> {
 
     /// Removes the keys that the filter excludes, and returns whether the call should be logged.
     fn apply_filter(&mut self) -> bool {
-        let (filter, AuditSubject { keys, class, .. }) = (&self.log.filter, &mut self.subject);
+        let filter = &self.log.filter;
+        let AuditSubject { keys, class, .. } = &mut self.subject;
         if self.result == CallResult::Denied {
             return true;
         }
@@ -234,7 +236,8 @@ impl<'a> AuditRecord<'a> {
 
     /// Returns whether the caller has permission to change something with this call.
     fn is_permitted(&self, auth: &Auth) -> bool {
-        let (user, keys) = (self.verified_user(), &self.subject.keys);
+        let user = self.verified_user();
+        let keys = &self.subject.keys;
         let caller = auth::Caller { user, revision: auth.revision() };
         let mut writes = keys.iter().filter(|access| access.operation.is_write()).peekable();
         let may_write = keys.is_empty() || writes.peek().is_some();
@@ -263,10 +266,8 @@ impl<'a> AuditRecord<'a> {
             line.text_with_limit("certificate", name.as_bytes(), KEY_BYTES_MIN);
         }
         let is_rejected = self.is_rejected();
-        let (keys, limit) = (
-            &self.subject.keys,
-            if is_rejected { REJECTED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX },
-        );
+        let keys = &self.subject.keys;
+        let limit = if is_rejected { REJECTED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX };
         // Divide the limit evenly among the keys. A key may use a third of its share, which leaves
         // space for its range end and for the other fields.
         let key_bytes_max = (limit / (3 * keys.len().max(1))).clamp(KEY_BYTES_MIN, TEXT_BYTES_MAX);

@@ -164,7 +164,8 @@ impl ApiContext {
         let read = Arc::new(read);
         let mut admission = self.admit_short(flow, profile).await?;
         loop {
-            let (read, current_budget) = (Arc::clone(&read), admission.read_budget);
+            let read = Arc::clone(&read);
+            let current_budget = admission.read_budget;
             let attempt = self.read_admitted(admission, move |state| read(state, current_budget));
             if let (Some(result), grant) = attempt.await? {
                 return Ok((result, grant));
@@ -284,8 +285,8 @@ impl ApiContext {
         profile: ReadMemoryProfile,
         previous_budget: ReadBudget,
     ) -> Result<ReadAdmission, Status> {
-        let (memory, ReadMemoryProfile { purpose, copies, bytes_max }) =
-            (self.handle.memory(), profile);
+        let memory = self.handle.memory();
+        let ReadMemoryProfile { purpose, copies, bytes_max } = profile;
         let unavailable = memory.lasting_bytes() + memory.largest_grant() / HEADROOM_DIVISOR;
         let usable_bytes = (memory.largest_grant().saturating_sub(unavailable) / copies)
             .max(LOW_MEMORY_READ_BYTES);
@@ -325,8 +326,8 @@ impl ApiContext {
         previous_budget: ReadBudget,
         usable_bytes: usize,
     ) -> Result<ReadAdmission, Status> {
-        let (memory, ReadMemoryProfile { purpose, copies, bytes_max }) =
-            (self.handle.memory(), profile);
+        let memory = self.handle.memory();
+        let ReadMemoryProfile { purpose, copies, bytes_max } = profile;
         let attempt = || async move {
             let permit = self.long_read_permit(flow).await?;
             let (permit, mut grant) =

@@ -203,8 +203,8 @@ impl ApiContext {
         if !self.has_own_ca || self.acts_as_root {
             return self.require_root(caller).await;
         }
-        let (identity, auth) =
-            (self.identify(caller).await?, Arc::clone(&self.keyspace.published().auth));
+        let identity = self.identify(caller).await?;
+        let auth = Arc::clone(&self.keyspace.published().auth);
         if auth.is_enabled() {
             return auth
                 .check_root(identity.user())

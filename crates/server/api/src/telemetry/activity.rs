@@ -172,7 +172,8 @@ impl TrafficRecording {
                 clients.add(client.as_bytes(), watcher);
             }
         }
-        let (prefixes, clients) = (prefixes.into_sources(), clients.into_sources());
+        let prefixes = prefixes.into_sources();
+        let clients = clients.into_sources();
         TopResponse { header: None, elapsed_ms, prefixes, clients }
     }
 }

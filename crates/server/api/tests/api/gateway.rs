@@ -225,7 +225,8 @@ async fn auth_tokens_are_accepted_in_http_headers() {
     // The gateway does not authenticate by client certificate, and returns an error that explains
     // this.
     let mut connection = services::Connection::default();
-    (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
+    connection.certificate = Some("root".to_owned());
+    connection.is_secure = true;
     let (was_read, read) = tokio::sync::oneshot::channel();
     let body =
         futures_util::stream::once(async move { was_read.send(()).map(|()| put).or(Err("")) });

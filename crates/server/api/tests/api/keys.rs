@@ -80,7 +80,8 @@ async fn invalid_requests_get_etcds_errors() {
 async fn an_oversized_message_gets_the_error_of_etcds_grpc_library() {
     let server = TestMember::new().await;
     let large = put("a", &"x".repeat(REQUEST_BYTES_MAX + (512 << 10)));
-    let (size, limit) = (large.encoded_len(), REQUEST_BYTES_MAX + (512 << 10));
+    let size = large.encoded_len();
+    let limit = REQUEST_BYTES_MAX + (512 << 10);
     assert_refused(
         server.kv().put(large).await,
         Code::ResourceExhausted,
@@ -118,7 +119,8 @@ async fn range_stream_chunks_merge_into_the_whole_range() {
     let range = RangeRequest { limit: 90, ..get("k", "l") };
     let whole = kv.range(range.clone()).await.expect("range failed").into_inner();
     let mut chunks = kv.range_stream(range).await.expect("range failed").into_inner();
-    let (mut merged, mut count) = (RangeResponse::default(), 0);
+    let mut merged = RangeResponse::default();
+    let mut count = 0;
     while let Some(chunk) = chunks.message().await.expect("the stream failed") {
         let chunk = chunk.range_response.expect("a chunk contains a range");
         assert!(merged.header.is_none(), "only the last chunk should have a header");

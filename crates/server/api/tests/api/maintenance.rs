@@ -16,7 +16,8 @@ use crate::test_member::{
 #[tokio::test(flavor = "multi_thread")]
 async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     let server = TestMember::new().await;
-    let (mut kv, mut maintenance) = (server.kv(), server.maintenance());
+    let mut kv = server.kv();
+    let mut maintenance = server.maintenance();
     let mut revision = 1;
     let refused = loop {
         match kv.put(put(&format!("k{}", revision % 5), &"x".repeat(50_000))).await {
@@ -49,7 +50,8 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_preserves_the_hash_at_the_compacted_revision() {
     let server = TestMember::new().await;
-    let (mut kv, mut maintenance) = (server.kv(), server.maintenance());
+    let mut kv = server.kv();
+    let mut maintenance = server.maintenance();
     for number in 0..20 {
         kv.put(put("k", &format!("{number}"))).await.expect("put failed");
     }
@@ -70,7 +72,8 @@ async fn compaction_preserves_the_hash_at_the_compacted_revision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_member_hash_covers_leases_and_compaction() {
     let server = TestMember::new().await;
-    let (mut lease, mut maintenance) = (server.lease(), server.maintenance());
+    let mut lease = server.lease();
+    let mut maintenance = server.maintenance();
     let mut hash = async || {
         let hashed = maintenance.hash(HashRequest {}).await.expect("hash failed");
         hashed.into_inner().hash

@@ -36,7 +36,8 @@ async fn count_sorted_keys(server: &TestMember) -> usize {
 }
 
 fn newest_first() -> RangeRequest {
-    let (sort_target, sort_order) = (SortTarget::Mod.into(), SortOrder::Descend.into());
+    let sort_target = SortTarget::Mod.into();
+    let sort_order = SortOrder::Descend.into();
     RangeRequest { sort_target, sort_order, ..get("k", "l") }
 }
 
@@ -54,7 +55,8 @@ async fn without_free_memory_large_reads_fail_and_small_ones_succeed() {
         Request::RequestPut(PutRequest { key: "new".into(), ..PutRequest::default() }),
     ];
     let success = success.map(|request| RequestOp { request: Some(request) }).to_vec();
-    let (mut reader, mut writer) = (server.kv(), server.kv());
+    let mut reader = server.kv();
+    let mut writer = server.kv();
     let (sorted, write) = tokio::join!(
         reader.range(newest_first()),
         writer.txn(TxnRequest { success, ..TxnRequest::default() })

@@ -66,7 +66,8 @@ async fn add_learner(server: &TestMember) -> u64 {
 /// Adds the user `root` with the `root` role, and returns its login request.
 async fn add_root(server: &TestMember) -> AuthenticateRequest {
     let mut auth = server.auth();
-    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let name = "root".to_owned();
+    let password = "secret".to_owned();
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let user = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
     auth.user_add(user).await.expect("the name is unused");
@@ -85,7 +86,8 @@ async fn peer_request(
     if !token.is_empty() {
         request = request.header("authorization", token);
     }
-    let (mut peers, request) = (server.peers.clone(), request.body(Body::empty()));
+    let mut peers = server.peers.clone();
+    let request = request.body(Body::empty());
     let response = within("a response", peers.call(request.expect("invalid request"))).await;
     let (head, body) = response.expect("routers do not fail").into_parts();
     let body = body.collect().await.expect("failed to read body").to_bytes();
@@ -164,7 +166,8 @@ async fn a_mixed_cluster_rejects_commands_that_etcd_would_apply_differently() {
 #[tokio::test(flavor = "multi_thread")]
 async fn promotion_over_http_needs_a_root_token_and_returns_etcds_errors() {
     let server = mixed_cluster().await;
-    let (mut auth, login) = (server.auth(), add_root(&server).await);
+    let mut auth = server.auth();
+    let login = add_root(&server).await;
     let learner = add_learner(&server).await;
     let promote = async |id: u64, token: &str| {
         peer_request(&server, Method::POST, &format!("/members/promote/{id}"), token).await
@@ -209,7 +212,8 @@ async fn a_mixed_cluster_rejects_a_grant_that_is_order_dependent_in_etcd() {
     let server = mixed_cluster().await;
     server.auth().role_add(AuthRoleAddRequest { name: "r".into() }).await.expect("creation failed");
     let grant = async |kind: Type, key: char, range_end: &'static str| {
-        let (key, range_end) = (key.to_string().into(), range_end.into());
+        let key = key.to_string().into();
+        let range_end = range_end.into();
         let perm = Some(Permission { perm_type: kind.into(), key, range_end });
         let request = AuthRoleGrantPermissionRequest { name: "r".into(), perm };
         server.auth().role_grant_permission(request).await

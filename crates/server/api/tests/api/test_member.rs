@@ -110,7 +110,8 @@ impl TestMember {
         let log = Disk::new();
         let mut opened =
             log.create(Identity { node: id, cluster: CLUSTER }).expect("creation failed");
-        let (urls, mut peers) = (vec!["http://127.0.0.1:2380".to_owned()], Vec::new());
+        let urls = vec!["http://127.0.0.1:2380".to_owned()];
+        let mut peers = Vec::new();
         if id == MEMBER {
             let (name, client_urls) = Default::default();
             let member = Member { id: id.0, peer_urls: urls, is_learner: false, name, client_urls };
@@ -155,7 +156,8 @@ impl TestMember {
         let api = api.with_locks(concurrency::over);
         let mut port_options =
             port::Options::new(options.message_bytes_max(), stopping.subscribe());
-        (port_options.metrics, port_options.hooks) = (MetricsLevel::Extensive, api.hooks());
+        port_options.metrics = MetricsLevel::Extensive;
+        port_options.hooks = api.hooks();
         let calls = Grpc::new(api.services(), port_options);
         let port =
             Port::new(calls.clone(), Access::default()).with_front_end(Gateway::new(calls.clone()));
@@ -279,7 +281,8 @@ fn config(id: NodeId, spool: PathBuf, quota_bytes: Option<u64>) -> Config {
 }
 
 pub(crate) fn put(key: &str, value: &str) -> PutRequest {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     PutRequest { key, value, ..PutRequest::default() }
 }
 

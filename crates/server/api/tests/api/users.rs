@@ -52,7 +52,9 @@ async fn renew(server: &TestMember, token: &str, id: i64) -> Result<i64, Code> {
 
 /// Revokes `ann`'s permission for the keys from `a` to `b`.
 async fn revoke_write_permission(server: &TestMember, root: &str) {
-    let (role, key, range_end) = ("some".into(), "a".into(), "b".into());
+    let role = "some".into();
+    let key = "a".into();
+    let range_end = "b".into();
     let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
     server.auth().role_revoke_permission(with_token(root, revoke)).await.expect("revoke failed");
 }
@@ -71,7 +73,8 @@ async fn with_auth_enabled() -> (TestMember, String, String) {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     let mut auth = server.auth();
     for name in ["root", "ann"] {
-        let (name, password) = (name.to_owned(), format!("{name}-password"));
+        let password = format!("{name}-password");
+        let name = name.to_owned();
         let request = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
         auth.user_add(request).await.expect("the name is unused");
     }

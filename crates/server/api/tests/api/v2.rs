@@ -18,7 +18,8 @@ const SKIPPED_EVENTS: usize = 20;
 async fn many_watches_that_are_far_behind_all_get_their_event() {
     let server = TestMember::new().await;
     let session = server.api.v2_store().log_in(&Caller::default(), None).await.unwrap();
-    let (other, query) = (Path::key(b"/other"), Query::new(Path::key(b"/watched")));
+    let other = Path::key(b"/other");
+    let query = Query::new(Path::key(b"/watched"));
     let mut indexes = Vec::new();
     for path in [&other; SKIPPED_EVENTS].into_iter().chain([&query.path]) {
         let event = session.apply(&Request::new(Method::Put, path), Suffix::Name).await.unwrap();

@@ -151,11 +151,13 @@ async fn a_client_can_create_many_watchers_without_waiting_for_responses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_watcher_gets_all_previous_values_after_a_compaction() {
     const KEYS: usize = 80;
-    let (server, value) = (TestMember::with_memory(1 << 30).await, "v".repeat(90_000));
+    let server = TestMember::with_memory(1 << 30).await;
+    let value = "v".repeat(90_000);
     for number in 0..KEYS {
         write(&server, &format!("k{number}"), &value).await;
     }
-    let (services, caller) = (server.api.services(), Caller::default());
+    let services = server.api.services();
+    let caller = Caller::default();
     let create = WatchCreateRequest { range_end: "l".into(), prev_kv: true, ..key("k") };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let opened = services.watch.watch_spliced(&caller, stream::iter([Ok(request)]).boxed()).await;

@@ -94,9 +94,11 @@ pub(crate) async fn check_new_target(
     pilot: &Pilot,
     config: BackupConfig,
 ) -> Result<(), BackupTaskError> {
-    let (time_limit, pilot) = (pilot.config.request_timeout(), pilot.clone());
+    let time_limit = pilot.config.request_timeout();
+    let pilot = pilot.clone();
     let check = run_on_thread(async move || {
-        let (overview, provenance_of_cluster) = (overview(&config).await?, provenance(&pilot));
+        let overview = overview(&config).await?;
+        let provenance_of_cluster = provenance(&pilot);
         let placement = overview.placement(&open(&config)?, &provenance_of_cluster).await?;
         let would_be_refused = |backup: &Manifest| {
             let relation = provenance_of_cluster.timeline.compare(backup.timeline());

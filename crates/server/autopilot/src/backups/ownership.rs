@@ -20,8 +20,8 @@ use crate::pilot::Pilot;
 /// first member that can save backups takes over. Voters are preferred, because they have the CA
 /// keys. A member whose last attempt failed keeps retrying.
 pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
-    let (leader_status, own_id) =
-        (pilot.handle.cluster().leader_status(), pilot.handle.identity().node);
+    let leader_status = pilot.handle.cluster().leader_status();
+    let own_id = pilot.handle.identity().node;
     let Some(leader) = leader_status.leadership.leader.filter(|leader| *leader != own_id) else {
         // There is no other known leader, so save only if this member is an established leader.
         return leader_status.ready;
@@ -36,7 +36,8 @@ pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
     {
         return false;
     }
-    let (responses, (_, members)) = (pilot.query_all(request).await, pilot.registry_and_members());
+    let responses = pilot.query_all(request).await;
+    let (_, members) = pilot.registry_and_members();
     let can_save =
         |id: &NodeId| *id == own_id || responses.get(id).and_then(saves_backups) == Some(true);
     let candidates = members.current.iter().filter(|(id, _)| can_save(id));
@@ -65,7 +66,8 @@ pub(super) fn newest_own_backup<'a>(
 
 /// Returns the cluster's timeline and peer URLs, which identify it as the writer of a backup.
 pub(super) fn provenance(pilot: &Pilot) -> Provenance {
-    let (timeline, peer_urls) = (pilot.timeline_report().timeline, pilot.running_urls());
+    let timeline = pilot.timeline_report().timeline;
+    let peer_urls = pilot.running_urls();
     Provenance { timeline, peer_urls, ..Provenance::default() }
 }
 

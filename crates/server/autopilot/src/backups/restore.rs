@@ -124,10 +124,10 @@ pub async fn restore(
     stores: &ChosenStores,
     bootstrap_members: &[Member],
 ) -> Result<(), BackupTaskError> {
-    let (backups, stores) =
-        (config.autopilot.backups.clone().ok_or(BackupTaskError::NoTarget)?, stores.clone());
-    let (root, scratch) =
-        (config.storage.data_dir.clone(), config.storage.data_dir.join("restoring"));
+    let backups = config.autopilot.backups.clone().ok_or(BackupTaskError::NoTarget)?;
+    let stores = stores.clone();
+    let root = config.storage.data_dir.clone();
+    let scratch = config.storage.data_dir.join("restoring");
     // The real names need not be unique, so use placeholders. Each member publishes its own name
     // when it starts.
     let placeholder_name = |member: &Member| pki::hash(member.peer_urls.concat());
@@ -147,8 +147,8 @@ pub async fn restore(
         bump: None,
     };
     let settings = config.autopilot.restore.clone();
-    let (is_interactive, (stage, stage_receiver)) =
-        (settings.is_interactive, watch::channel(String::new()));
+    let is_interactive = settings.is_interactive;
+    let (stage, stage_receiver) = watch::channel(String::new());
     let work = run_on_thread(async move || {
         let report_stage = |text: String| drop(stage.send_replace(text));
         report_stage("listing the backups".into());
@@ -156,7 +156,8 @@ pub async fn restore(
         let (restored, highest_revision) =
             write_snapshot(&backups, &settings, &scratch, &report_stage).await?;
         let RestoreOutcome { backup, revision, .. } = restored;
-        let (now_s, highest) = (Timestamp::now().as_second(), highest_revision.max(revision));
+        let now_s = Timestamp::now().as_second();
+        let highest = highest_revision.max(revision);
         let safe = safe_revision::choose(now_s, highest, backup.time.as_second());
         restore.bump = Some(safe.abs_diff(revision));
         let written = restore
@@ -170,10 +171,12 @@ pub async fn restore(
         info!("number" = backup.number, "time" = %backup.time, "restored a backup");
         Ok(())
     });
-    let (mut work, started) = (pin!(work), Instant::now());
+    let mut work = pin!(work);
+    let started = Instant::now();
     loop {
         let outcome = timeout(PROGRESS_INTERVAL, &mut work).await;
-        let (seconds, stage) = (started.elapsed().as_secs(), stage_receiver.borrow().clone());
+        let seconds = started.elapsed().as_secs();
+        let stage = stage_receiver.borrow().clone();
         match outcome {
             Ok(outcome) => return outcome,
             Err(_) if is_interactive => eprintln!("Restoring for {seconds} s: {stage}"),
@@ -190,7 +193,8 @@ async fn write_snapshot(
     scratch: &Path,
     report_stage: &dyn Fn(String),
 ) -> Result<(RestoreOutcome, i64), BackupTaskError> {
-    let (source_config, point) = (source_config(target, config), restore_point(config)?);
+    let source_config = source_config(target, config);
+    let point = restore_point(config)?;
     let store = open_to_restore(&source_config)?.with_scratch(scratch.to_owned());
     let source_newest = newest(&source_config).await?;
     // An unreadable target must not prevent a restore from another source, if the cluster will not
@@ -259,7 +263,8 @@ async fn write_snapshot(
 /// forks.
 #[must_use]
 pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bool {
-    let (selected, revision) = (&selection.backup, selection.revision);
+    let selected = &selection.backup;
+    let revision = selection.revision;
     let mut forks = newest.timeline().ancestors.iter();
     match selected.timeline().id {
         Some(id) => forks.any(|fork| fork.parent == id && fork.revision == revision),

@@ -94,11 +94,12 @@ impl BackupScheduler {
     /// Runs rounds until the future is dropped. `services` must act as the `root` user.
     pub(super) async fn run(self, services: Services) {
         let handle = &self.pilot.handle;
-        let (mut leader_status, retry_delay) =
-            (handle.cluster().watch_leader_status(), RETRY_DELAY_MAX.min(self.config.interval));
+        let mut leader_status = handle.cluster().watch_leader_status();
+        let retry_delay = RETRY_DELAY_MAX.min(self.config.interval);
         loop {
             let is_leader = leader_status.borrow_and_update().ready;
-            let (scheduler, services) = (self.clone(), services.clone());
+            let scheduler = self.clone();
+            let services = services.clone();
             let outcome = self
                 .supervise(run_on_thread(async move || scheduler.run_round(services).await))
                 .await;
@@ -130,8 +131,10 @@ impl BackupScheduler {
     /// from a hung target. If the target hangs, this member reports that it cannot save backups, so
     /// that another member can take over.
     async fn supervise<T>(&self, round: impl Future<Output = T>) -> T {
-        let (handle, probe_timeout) = (&self.pilot.handle, self.pilot.config.request_timeout());
-        let (mut round, mut probe) = (pin!(round), None);
+        let handle = &self.pilot.handle;
+        let probe_timeout = self.pilot.config.request_timeout();
+        let mut round = pin!(round);
+        let mut probe = None;
         loop {
             if let Ok(outcome) = timeout(self.config.interval.max(probe_timeout), &mut round).await
             {
@@ -234,7 +237,8 @@ impl BackupScheduler {
     /// Lists the target, and updates the metrics and the reported problems. Returns the overview of
     /// the target, and this cluster's newest backup.
     async fn inspect_target(&self) -> Result<(StoreOverview, Option<Manifest>), BackupTaskError> {
-        let (pilot, config) = (&self.pilot, &self.config);
+        let pilot = &self.pilot;
+        let config = &self.config;
         let overview = overview(config).await?;
         if !overview.newest().is_some_and(Manifest::is_target_confirmed) {
             mounts::check_recorded_mount(pilot, config, as_argument(config))?;
@@ -262,7 +266,8 @@ impl BackupScheduler {
         }
         if let Some(time) = own_newest.scheduled_time() {
             let mut stats = self.stats.lock();
-            (stats.saved_at, stats.has_backup) = (time, true);
+            stats.saved_at = time;
+            stats.has_backup = true;
         }
         Ok((overview, Some(own_newest)))
     }
@@ -313,8 +318,8 @@ impl BackupScheduler {
         self.set_problem(BackupProblemKind::Refused, refusal);
         let saved = saved?;
         self.target_state.lock().record_save(started..self.started.elapsed(), self.config.interval);
-        let (Manifest { number, revision, .. }, kind) =
-            (&saved.backup, saved.backup.describe_kind());
+        let Manifest { number, revision, .. } = &saved.backup;
+        let kind = saved.backup.describe_kind();
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
         self.pilot.handle.cluster().record_incident(&Incident::Backup(text), &kind);
@@ -340,7 +345,8 @@ impl BackupScheduler {
         if !self.target_state.lock().may_prune(self.started.elapsed()) {
             return;
         }
-        let (period, own_newest) = (self.config.keep_for, Some(newest.number));
+        let period = self.config.keep_for;
+        let own_newest = Some(newest.number);
         let pruned =
             backup::prune(store, RetentionPolicy { chains: 1, period, own_newest, clock }).await;
         self.set_problem(BackupProblemKind::PruneFailed, pruned.as_ref().err());
@@ -355,7 +361,8 @@ impl BackupScheduler {
     }
 
     fn set_problem(&self, kind: BackupProblemKind, error: Option<&backup::Error>) {
-        let (target, recipients) = (&as_argument(&self.config), &self.config.recipients);
+        let target = &as_argument(&self.config);
+        let recipients = &self.config.recipients;
         let problem =
             error.map(|cause| backup::problem(kind, vec![cause.to_string()], (target, recipients)));
         problems::set(&self.pilot, &[kind], problem);

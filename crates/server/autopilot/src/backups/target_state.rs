@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_full_backup_waits_as_long_as_the_last_backup_took_up_to_the_interval() {
-        let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
+        let mut state = TargetState::default();
+        let minute = Duration::from_mins(1);
         assert_eq!(state.full_backup_delay(minute, 7, 8), None);
         state.record_save(minute..3 * minute, 5 * minute);
         assert_eq!(
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn an_incremental_backup_does_not_wait() {
-        let (mut state, minute) = (TargetState::default(), Duration::from_mins(1));
+        let mut state = TargetState::default();
+        let minute = Duration::from_mins(1);
         state.record_save(minute..3 * minute, 5 * minute);
         let pauses = [0, 7, 8].map(|compacted| state.full_backup_delay(4 * minute, 7, compacted));
         assert_eq!(pauses, [None, None, Some(minute)]);
@@ -109,7 +111,8 @@ mod tests {
 
     #[test]
     fn pruning_backs_off_to_once_a_day_until_it_succeeds() {
-        let (mut state, hour) = (TargetState::default(), Duration::from_hours(1));
+        let mut state = TargetState::default();
+        let hour = Duration::from_hours(1);
         let mut attempts = Vec::new();
         for hours in 0..80 {
             if state.may_prune(hours * hour) {

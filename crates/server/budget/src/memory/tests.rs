@@ -106,7 +106,8 @@ async fn waiting_for_the_unreserved_cap_does_not_make_memory_tight() {
 #[test]
 fn connections_watchers_and_leases_leave_an_eighth_for_large_grants() {
     let memory = Memory::new(256 << 20);
-    let (work, eighth) = (memory.shares().work, memory.shares().work / 8);
+    let work = memory.shares().work;
+    let eighth = memory.shares().work / 8;
     let _long_lived = LONG_LIVED.map(|purpose| memory.charge(purpose, work / 3));
     assert!(memory.is_tight());
     assert!(memory.try_take_unreserved(Purpose::Request, eighth).is_ok());

@@ -79,7 +79,8 @@ impl<'a> HashingRecords<'a> {
         (step, total): (Step, Option<u64>),
         on_progress: ProgressFn<'a>,
     ) -> Self {
-        let (export, digest) = (StateExport::new(published), Box::new(Xxh3::new()));
+        let export = StateExport::new(published);
+        let digest = Box::new(Xxh3::new());
         Self { export, digest, records: 0, step, total, on_progress }
     }
 }

@@ -32,7 +32,8 @@ impl DataDir {
         let segments = entries
             .map(|entry| entry.path())
             .filter(|path| path.extension().is_some_and(|extension| extension == "wal"));
-        let (engine, log) = (self.engine.join("lock"), self.log.join("lock"));
+        let engine = self.engine.join("lock");
+        let log = self.log.join("lock");
         let paths = [self.spool.clone(), engine, log, self.member.join("snap/db")];
         paths.into_iter().chain(segments.max()).find(|path| is_locked(path))
     }

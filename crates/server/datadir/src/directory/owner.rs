@@ -80,7 +80,8 @@ impl DirOwner {
 
 impl DbFileKind {
     fn of(member: &Path) -> Result<Self, Error> {
-        let (path, mut head) = (member.join("snap/db"), Vec::new());
+        let path = member.join("snap/db");
+        let mut head = Vec::new();
         match File::open(&path).and_then(|db| db.take(TITLE.len() as u64).read_to_end(&mut head)) {
             Ok(0) => Ok(Self::Missing),
             Ok(_) if head == TITLE.as_bytes() => Ok(Self::Placeholder),
@@ -111,7 +112,8 @@ pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
     let has_only_placeholder = member.is_dir()
         && has_only(&member, &["snap"])
         && DbFileKind::of(&member)? == DbFileKind::Placeholder;
-    let (dir, member) = (root.display(), member.display());
+    let dir = root.display();
+    let member = member.display();
     Err(Error::DataDir(match DirOwner::of(root)? {
         // etcd's restore tool leaves such a directory if its input is the placeholder.
         DirOwner::Etcdd if has_only_placeholder => format!(
@@ -163,7 +165,8 @@ pub(crate) fn write_placeholder(member: &Path) -> Result<(), Error> {
     let dir = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
     ensure_dir(&dir, "cannot access snapshot directory")?;
     // If a crash leaves this file behind, etcd deletes it because its name starts with `tmp`.
-    let (temporary, path) = (dir.join("tmp.placeholder"), dir.join("db"));
+    let temporary = dir.join("tmp.placeholder");
+    let path = dir.join("db");
     let written = create_file(&temporary).and_then(|mut file| {
         file.write_all([TITLE, ADVICE].concat().as_bytes())?;
         file.sync_all()?;

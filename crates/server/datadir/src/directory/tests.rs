@@ -61,7 +61,8 @@ fn an_etcd_directory_is_rejected_and_not_modified() {
 #[test]
 fn missing_support_for_hard_links_and_directory_fsync_is_tolerated() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
-    let (temporary_file, path) = (temporary.path().join("making"), temporary.path().join("named"));
+    let temporary_file = temporary.path().join("making");
+    let path = temporary.path().join("named");
     // Linux returns `EPERM` or `EOPNOTSUPP` if the file system has no hard links.
     for errno in [1, 95] {
         let unsupported_link = |_: &Path, _: &Path| Err(io::Error::from_raw_os_error(errno));
@@ -136,7 +137,8 @@ fn a_directory_opens_only_with_the_components_that_wrote_it() {
 
 #[test]
 fn a_damaged_parts_file_is_rewritten_only_for_the_components_that_are_there() {
-    let (temporary, stores) = (tempfile::tempdir().expect("a directory"), default_stores());
+    let temporary = tempfile::tempdir().expect("a directory");
+    let stores = default_stores();
     let data = inspect(temporary.path()).expect("the directory is empty");
     data.create(&stores).expect("create succeeds");
     let is_repaired = |content: &[u8]| {

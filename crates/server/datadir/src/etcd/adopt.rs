@@ -181,7 +181,8 @@ impl AdoptionSettings {
 
     /// Locks the converted files in the separate directory, and etcd's original files.
     fn lock_both_dirs(&self, separate: &Path) -> Result<Vec<LockedSource>, Error> {
-        let (member, names) = (separate.join("member"), StoreNames::of(separate)?);
+        let member = separate.join("member");
+        let names = StoreNames::of(separate)?;
         let etcdd_dirs = [member.join(log_dir_name(&names.log)), member.join(&names.engine)];
         let etcd_dirs = [self.effective_wal_dir(), snap_dir(&self.data_dir)];
         // A repair can leave a member without an engine, and etcd's log may have been removed.

@@ -158,7 +158,8 @@ impl BoltDatabase {
         on_progress: ProgressFn<'_>,
         read: impl FnOnce(&database::DatabaseFile<'_>) -> Result<T, Fault>,
     ) -> Result<u64, Error> {
-        let (count, on_progress) = (Cell::new(0_u64), RefCell::new(on_progress));
+        let count = Cell::new(0_u64);
+        let on_progress = RefCell::new(on_progress);
         read(&self.file_with_callback(&|| {
             let done = count.replace(count.get() + 1);
             if done.is_multiple_of(RECORDS_PER_REPORT) {
@@ -298,7 +299,8 @@ pub(super) fn dump_mixed(
 
 /// Returns the records that [`dump`] writes to the v2 store bucket.
 fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
-    let (mut records, mut bucket) = (Vec::new(), "");
+    let mut records = Vec::new();
+    let mut bucket = "";
     // Stop the dump after the v2 bucket, because the large buckets follow it.
     let _stopped_early = database::dump(published, &mut |item| {
         match item {
@@ -321,7 +323,8 @@ fn write_items(
     on_progress: ProgressFn<'_>,
     produce_items: impl FnOnce(ItemVisitor<'_>) -> Result<io::Result<()>, Fault>,
 ) -> Result<u64, Error> {
-    let (mut done, mut engine_fault) = (0_u64, None);
+    let mut done = 0_u64;
+    let mut engine_fault = None;
     let written = write(path, |writer| {
         let dumped = produce_items(&mut |item: DumpItem<'_>| match item {
             DumpItem::BucketStart(name) => writer.bucket(name.as_bytes()),

@@ -182,7 +182,8 @@ fn command_from_v2(request: &V2Request) -> Result<Command, &'static str> {
         let set = command.cluster_member_attr_set.get_or_insert_default();
         set.member_id = member.id;
         let attributes = set.member_attributes.get_or_insert_default();
-        (attributes.name, attributes.client_urls) = (member.name, member.client_urls);
+        attributes.name = member.name;
+        attributes.client_urls = member.client_urls;
     }
     Ok(command)
 }
@@ -220,7 +221,8 @@ fn password(command: &Command) -> Option<(&str, &str)> {
 
 /// Returns the error for an entry that cannot be converted.
 pub(super) fn entry_error(entry: &Entry, log: &Path, reason: &str) -> Error {
-    let (index, log) = (entry.index, log.display());
+    let index = entry.index;
+    let log = log.display();
     Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {reason}"))
 }
 
@@ -235,7 +237,8 @@ mod tests {
     /// etcdd, and the one for etcd.
     fn translated(data: Bytes) -> [Result<Command, Error>; 2] {
         let entry = Entry { kind: EntryKind::Normal, term: Term(2), index: Index(9), data };
-        let (auth, log) = (Auth::open(true, 5, vec![], vec![]).unwrap(), Path::new("wal"));
+        let auth = Auth::open(true, 5, vec![], vec![]).unwrap();
+        let log = Path::new("wal");
         [from_etcd(entry.clone(), Index(8), &auth, log), to_etcd(entry, &auth, log)]
             .map(|entry| command(&entry?, log))
     }
@@ -257,7 +260,8 @@ mod tests {
                 [expected; 2]
             );
         }
-        let (mut plain, mut hashed) = (command_from_user("root"), command_from_user("root"));
+        let mut plain = command_from_user("root");
+        let mut hashed = command_from_user("root");
         plain.auth_user_add.get_or_insert_default().password = "secret".to_owned();
         hashed.auth_user_add.get_or_insert_default().hashed_password = "aGFzaA==".to_owned();
         assert_eq!(

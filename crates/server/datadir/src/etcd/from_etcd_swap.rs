@@ -119,7 +119,8 @@ impl<'a> FromEtcdSwap<'a> {
 
     /// Saves etcd's database in `former`, and replaces it with the placeholder.
     pub(super) fn commit(&self) -> Result<(), Error> {
-        let (db, archive) = (snap_dir(self.root).join(DB), self.pending_archive_dir().join("snap"));
+        let db = snap_dir(self.root).join(DB);
+        let archive = self.pending_archive_dir().join("snap");
         // Link or copy instead of moving: if `db` were ever missing, etcd would create a new one.
         if db.exists() && (db.is_symlink() || fs::hard_link(&db, archive.join(DB)).is_err()) {
             copy_file(&db, &archive.join(DB))?;

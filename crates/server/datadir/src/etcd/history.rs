@@ -29,7 +29,8 @@ pub fn history_file(data_dir: &Path) -> PathBuf {
 ///
 /// Fails on an I/O error. Neither a partial file nor the earlier one is left then.
 pub fn save_history(data_dir: &Path, published: &Published) -> Result<Option<PathBuf>, Error> {
-    let (member, file) = (data_dir.join("member"), history_file(data_dir));
+    let member = data_dir.join("member");
+    let file = history_file(data_dir);
     let draft = file.with_added_extension("tmp");
     remove(&file).and_then(|()| remove(&draft))?;
     let disk = rustix::fs::statvfs(&member);

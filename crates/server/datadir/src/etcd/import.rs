@@ -241,7 +241,8 @@ fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), 
             sorted_entry_names(directory)?.into_iter().filter_map(|name| name.into_string().ok());
         Ok(names.filter(|name| first_index(name).is_some()).collect())
     };
-    let (etcd_segments, new_segments) = (segments(etcd_log)?, segments(new)?);
+    let etcd_segments = segments(etcd_log)?;
+    let new_segments = segments(new)?;
     let (Some(last), [only_segment]) = (etcd_segments.last(), &new_segments[..]) else {
         return Ok(());
     };
@@ -291,7 +292,8 @@ fn open_log(
     source.copy(std::slice::from_ref(&copy), on_progress)?;
     wal.open(&log_site(&copy)).map_err(|fault| {
         // The copy is temporary, so the error must name the original path.
-        let (copy, original) = (copy.to_string_lossy(), source.log().to_string_lossy());
+        let copy = copy.to_string_lossy();
+        let original = source.log().to_string_lossy();
         Error::DataDir(fault.to_string().replace(&*copy, &original))
     })
 }
@@ -304,7 +306,8 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
         let index = database.file().read_value(META, CONSISTENT_INDEX, parse)?;
         Ok((database, Index(index.unwrap_or(0))))
     };
-    let (first, last) = (log.marker.position.index, log.last.index);
+    let first = log.marker.position.index;
+    let last = log.last.index;
     let mut path = dir.join(DB);
     // Like etcd, start from an empty database if there is none. The log must then be untrimmed.
     let size = fs::metadata(&path).map(|metadata| metadata.len()).map_err(|error| error.kind());

@@ -57,10 +57,12 @@ pub fn status(path: &Path) -> Result<SnapshotStatus, Error> {
 }
 
 fn compute_status(database: &BoltDatabase) -> Result<SnapshotStatus, Error> {
-    let (reader, file) = (&database.reader, database.file());
+    let reader = &database.reader;
+    let file = database.file();
     reader.check()?;
     let mut counter = LiveKeyCounter::new(file.compactions()?);
-    let (mut hash, mut revision) = (0, 0);
+    let mut hash = 0;
+    let mut revision = 0;
     for bucket in reader.buckets()? {
         hash = crc32c_append(hash, &bucket);
         for record in reader.records(&bucket)? {
@@ -131,10 +133,12 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
     // At or below the compacted revision, only versions that are still current at `revision` are
     // hashed. Unlike an engine, the file does not link a version to its predecessor, so a first
     // pass finds the superseded ones.
-    let (mut counter, mut last_change_by_key) = (LiveKeyCounter::new(compactions), BTreeMap::new());
+    let mut counter = LiveKeyCounter::new(compactions);
+    let mut last_change_by_key = BTreeMap::new();
     // If the transaction at `revision` deletes a key and then puts it again, etcd's hash treats the
     // key as deleted.
-    let (mut deleted, mut put_again) = (BTreeSet::new(), BTreeSet::new());
+    let mut deleted = BTreeSet::new();
+    let mut put_again = BTreeSet::new();
     if compacted.0 > 0 {
         for_each_version(&file, revision, |key_version, _| {
             counter.count(key_version);

@@ -95,7 +95,8 @@ fn check_no_cluster(journal: &mut dyn Journal) -> Result<(), Error> {
 }
 
 fn store_checkpoint(journal: &mut dyn Journal, published: &Published) -> Result<Checkpoint, Error> {
-    let (id, records) = (CheckpointId(random_id()), Box::new(StateExport::new(published)));
+    let id = CheckpointId(random_id());
+    let records = Box::new(StateExport::new(published));
     checkpoint::store(journal, id, &machine::marker(published), records).map_err(
         |error| match error {
             CheckpointStoreError::Engine(fault) => Error::Engine(fault),

@@ -124,7 +124,8 @@ impl MixedImport<'_> {
             Some(mixed_version)
                 if (CLUSTER_VERSION_MIN..=NEWEST_VERSION).contains(&mixed_version) =>
             {
-                let (members, applied) = (members.clone(), *membership_position);
+                let members = members.clone();
+                let applied = *membership_position;
                 Ok(MixedClusterState {
                     members,
                     applied,

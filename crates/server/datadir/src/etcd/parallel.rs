@@ -77,7 +77,8 @@ impl Backend for ParallelReplace {
 /// Sends all records in chunks. Stops early if the source or the engine fails. In both cases, the
 /// engine's `replace` returns the fault.
 fn send_records(records: &mut dyn Records, sender: &SyncSender<RecordChunk>) {
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut bytes = 0;
     let end = loop {
         match records.next() {
             Ok(Some(record)) => {

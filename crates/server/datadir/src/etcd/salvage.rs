@@ -133,8 +133,10 @@ impl DamagedCopy<'_> {
     /// Applies the log entries after the machine's applied index. Returns a description of the
     /// log's damage, if any.
     fn replay(&self, machine: &mut Machine) -> Result<Option<String>, Error> {
-        let (log, site) = (&self.original.stores.log, log_site(&self.log));
-        let (marker, path) = (machine::marker(machine.published()), self.original.log.display());
+        let log = &self.original.stores.log;
+        let site = log_site(&self.log);
+        let marker = machine::marker(machine.published());
+        let path = self.original.log.display();
         let applied = marker.position;
         if self.original.stores.names.uses_journal() {
             return Ok(Some("this member's newest entries are only in its journal".to_owned()));

@@ -148,7 +148,8 @@ impl SnapshotSave {
 /// Returns a safe revision for a state that may lack writes which clients have seen.
 pub(super) fn safe_revision_of(published: &Published) -> SafeRevision {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let (now_s, saved) = (since_epoch.as_secs().cast_signed(), published.snapshot.revision().0);
+    let now_s = since_epoch.as_secs().cast_signed();
+    let saved = published.snapshot.revision().0;
     SafeRevision { saved, safe: safe_revision::choose(now_s, saved, now_s) }
 }
 
@@ -159,8 +160,8 @@ pub(super) fn finish_file(draft: &Path, file: &Path) -> Result<(), Error> {
 }
 
 fn append_digest(path: &Path) -> io::Result<()> {
-    let (mut file, mut hasher) =
-        (File::options().read(true).append(true).open(path)?, Hasher::new());
+    let mut file = File::options().read(true).append(true).open(path)?;
+    let mut hasher = Hasher::new();
     io::copy(&mut file, &mut hasher)?;
     file.write_all(&hasher.finish())?;
     file.sync_all()

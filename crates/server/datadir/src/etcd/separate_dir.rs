@@ -34,7 +34,8 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
     let Some(separate) = locate(root)?.filter(|_| owner != DirOwner::ConvertingFromEtcd) else {
         return Ok(None);
     };
-    let (db, origin) = (snap_dir(root).join(DB), origin(&separate));
+    let db = snap_dir(root).join(DB);
+    let origin = origin(&separate);
     let is_unchanged = owner == DirOwner::Etcd && db.exists() && has_fingerprint(&db, &origin)?;
     // Also compare modification times: restoring the same snapshot again gives the same
     // fingerprint.
@@ -42,7 +43,8 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
         return Ok(Some(separate));
     }
     // Only the operator knows which data to keep, and the wrong choice would lose writes.
-    let (root, new) = (root.display(), separate.display());
+    let root = root.display();
+    let new = separate.display();
     let remedy = if is_unchanged {
         format!("run touch {}", origin.display())
     } else {
@@ -71,7 +73,8 @@ pub(crate) fn check_log(member: &Path, own_log: &Path, chosen_log: &Path) -> Res
 
 /// Returns the separate directory, if a finished one exists. Does not check the content of `root`.
 pub(super) fn locate(root: &Path) -> Result<Option<PathBuf>, Error> {
-    let (inside, sibling_dir) = (root.join(NAME), sibling(root));
+    let inside = root.join(NAME);
+    let sibling_dir = sibling(root);
     match (is_converted(&inside)?, is_converted(&sibling_dir)?) {
         (false, false) => Ok(None),
         (true, false) => Ok(Some(inside)),

@@ -90,7 +90,9 @@ pub(super) fn write(dir: &Path, published: &Published) -> Result<(), Error> {
         ..raftpb::ConfState::default()
     };
     let Position { term, index } = published.applied;
-    let (conf_state, term, index) = (Some(conf_state), Some(term.0), Some(index.0));
+    let conf_state = Some(conf_state);
+    let term = Some(term.0);
+    let index = Some(index.0);
     // Omit the cluster version, so that every etcd version accepts the file. The exception is a
     // mixed cluster of etcd and etcdd, whose other members keep running at the actual version.
     let version = published.mixed_version().and(published.cluster_version);

@@ -58,7 +58,9 @@ fn version(minor: u16) -> Bytes {
 }
 
 fn v2(method: &str, path: &'static str, value: &'static str) -> Bytes {
-    let (method, path, value) = (method.to_owned(), path.into(), value.into());
+    let method = method.to_owned();
+    let path = path.into();
+    let value = value.into();
     V2Request { method, path, value, ..V2Request::default() }.encode_to_vec().into()
 }
 
@@ -74,12 +76,14 @@ fn enable_auth() -> Vec<Bytes> {
     vec![
         encode_command(|command| {
             let user = command.auth_user_add.get_or_insert_default();
-            (user.name, user.hashed_password) = (root(), "aGFzaA==".to_owned());
+            user.name = root();
+            user.hashed_password = "aGFzaA==".to_owned();
         }),
         encode_command(|command| command.auth_role_add.get_or_insert_default().name = root()),
         encode_command(|command| {
             let grant = command.auth_user_grant_role.get_or_insert_default();
-            (grant.user, grant.role) = (root(), root());
+            grant.user = root();
+            grant.role = root();
         }),
         encode_command(|command| _ = command.auth_enable.get_or_insert_default()),
     ]
@@ -114,7 +118,8 @@ impl Fixture {
     /// Writes an etcd data directory with this log. The first `consistent_index` entries are in the
     /// database, and the first `commit` entries are committed.
     fn from_entries(entries: Vec<Entry>, consistent_index: usize, commit: usize) -> Self {
-        let (temp_dir, parts) = (tempfile::tempdir().unwrap(), Parts::compiled_in());
+        let temp_dir = tempfile::tempdir().unwrap();
+        let parts = Parts::compiled_in();
         let root = temp_dir.path().join("data");
         let engine = parts.choose(None, None).unwrap().engine;
         let backend = engine.open_for_tools(&temp_dir.path().join("engine")).unwrap();
@@ -241,7 +246,8 @@ fn a_round_trip_through_etcdd_preserves_version_vote_and_entries() {
     check_state();
     fixture.check_log(&fixture.open_log(), 3);
 
-    let (conversion, parts) = (fixture.conversion(), Parts::compiled_in());
+    let conversion = fixture.conversion();
+    let parts = Parts::compiled_in();
     let copied = conversion.to_etcd(&parts, &mut |_| {}).unwrap();
     fixture.check_log(&open_log(&default_wal_dir(&conversion.output_dir)), 8);
     let database = BoltDatabase::open(&snap_dir(&conversion.output_dir).join(DB)).unwrap();
@@ -277,7 +283,8 @@ fn the_peer_probe_includes_members_that_are_only_in_the_log() {
             node_id: change.node.map(|node| node.0),
             context: Some(change.context),
         };
-        let (kind, data) = (EntryKind::ConfChange, change.encode_to_vec().into());
+        let kind = EntryKind::ConfChange;
+        let data = change.encode_to_vec().into();
         entries.push(Entry { kind, term: Term(2), index: Index(index), data });
     }
     assert_eq!(
@@ -399,7 +406,8 @@ fn an_unreadable_conversion_to_etcd_counts_as_committed() {
 
 #[test]
 fn a_conversion_to_etcd_resumes_after_a_crash_at_any_step() {
-    let (parts, count) = (Parts::compiled_in(), ToEtcdSwap::steps().len());
+    let parts = Parts::compiled_in();
+    let count = ToEtcdSwap::steps().len();
     // `steps_done` is the number of steps that run after the commit. `None` simulates a crash
     // before the commit. The second-to-last step hands the directory over to etcd.
     for steps_done in [None].into_iter().chain((0..count).map(Some)) {
@@ -447,7 +455,8 @@ fn a_conversion_from_etcd_removes_leftovers_of_a_conversion_to_etcd() {
 fn a_restore_loads_an_intact_file_and_cleans_up_after_a_damaged_one() {
     let large = encode_command(|command| {
         let put = command.put.get_or_insert_default();
-        (put.key, put.value) = ("key".into(), vec![b'v'; 10_000].into());
+        put.key = "key".into();
+        put.value = vec![b'v'; 10_000].into();
     });
     let fixture = Fixture::new([&vec![large; 100], &[], &[]]);
     let content = fs::read(snap_dir(&fixture.root).join(DB)).unwrap();

@@ -75,7 +75,8 @@ impl Conversion {
         parts: &Parts,
         on_progress: &mut dyn FnMut(Progress),
     ) -> Result<Option<Converted>, Error> {
-        let (root, wal_dir) = (&self.data_dir, self.wal_dir.as_deref());
+        let root = &self.data_dir;
+        let wal_dir = self.wal_dir.as_deref();
         let member = root.join("member");
         if !member.is_dir() {
             return Err(no_data_error(root));
@@ -162,7 +163,8 @@ impl<'a> EtcdExport<'a> {
 
     /// Checks that etcd can replace this member of a mixed cluster.
     fn check_mixed_member(&self) -> Result<(), Error> {
-        let (root, log) = (&self.member.root, self.source.log());
+        let root = &self.member.root;
+        let log = self.source.log();
         let location = DataLocation { root, wal_dir: Some(log), skips_syncs: false };
         let stores = &self.member.stores;
         let contents = DataDir::at(&location, stores).inspect(stores)?;
@@ -190,7 +192,8 @@ impl<'a> EtcdExport<'a> {
         on_progress: ProgressFn<'_>,
     ) -> Result<Converted, Error> {
         let Self { member, source, opened_log, published, .. } = &self;
-        let (dir, is_mixed) = (snap_dir(root), published.mixed_version().is_some());
+        let dir = snap_dir(root);
+        let is_mixed = published.mixed_version().is_some();
         create_dirs(&dir)?;
         let records = if is_mixed {
             database::dump_mixed(&dir.join(DB), published, on_progress)?
@@ -237,7 +240,8 @@ fn apply_committed(
 ) -> Result<Arc<Published>, Error> {
     let mut machine = machine::open(backend, 0)?;
     check_log_matches_engine(opened_log, machine.published())?;
-    let (commit, mut last_transition) = (opened_log.hard_state.commit, Index(0));
+    let commit = opened_log.hard_state.commit;
+    let mut last_transition = Index(0);
     log::for_each_entry(opened_log, machine.published().applied.index, &mut |entry| {
         if entry.index <= commit && entries::migration_command(&entry).is_some() {
             last_transition = entry.index;

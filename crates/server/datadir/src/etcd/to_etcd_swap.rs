@@ -88,7 +88,8 @@ impl<'a> ToEtcdSwap<'a> {
         }
         write_placeholder(&self.member)?;
         sync_dir(&self.member)?;
-        let (path, wal_dir) = (self.work_dir.join(COMMIT_MARKER_FILE), self.absolute_wal_dir()?);
+        let path = self.work_dir.join(COMMIT_MARKER_FILE);
+        let wal_dir = self.absolute_wal_dir()?;
         let partial = path.with_added_extension("tmp");
         let write = |mut file: File| file.write_all(&wal_dir).and_then(|()| file.sync_all());
         let written =

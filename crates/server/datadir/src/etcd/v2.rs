@@ -60,7 +60,8 @@ impl SnapV2Store {
 impl V2Replay {
     /// Starts a replay from this store and this membership.
     pub(super) fn new(store: &SnapV2Store, members: Members, learners_max: usize) -> Self {
-        let (tables, members) = (store.tables(), Arc::new(members));
+        let tables = store.tables();
+        let members = Arc::new(members);
         Self { tables, index: store.index, version: store.version, members, learners_max }
     }
 

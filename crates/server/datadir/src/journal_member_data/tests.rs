@@ -43,7 +43,8 @@ impl Fixture {
         opened_log.log.append(&[], Some(HARD_STATE)).unwrap();
         let mut command = Command::default();
         command.put.get_or_insert_default().key = "a".into();
-        let (Position { term, index }, data) = (APPLIED, state::encode(&command));
+        let Position { term, index } = APPLIED;
+        let data = state::encode(&command);
         let entry = Entry { kind: EntryKind::Normal, term, index, data };
         machine::open(&backend, 0).unwrap().apply(Time::default(), &[entry]).unwrap();
         backend.sync().unwrap();
@@ -141,7 +142,8 @@ fn an_engine_is_set_aside_only_for_its_own_members_corrupt_alarm() {
         let fixture = Fixture::with_data();
         let (backend, opened_log) = fixture.open_stores(CLUSTER).unwrap();
         let member_id = if is_own_alarm { opened_log.identity.node.0 } else { 0 };
-        let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+        let action = AlarmAction::Activate.into();
+        let alarm = AlarmType::Corrupt.into();
         let alarm = Some(AlarmRequest { action, member_id, alarm });
         let data = state::encode(&Command { alarm, ..Command::default() });
         let entry = Entry { kind: EntryKind::Normal, term: APPLIED.term, index: Index(2), data };
@@ -184,7 +186,8 @@ fn raft_and_journal_members_reject_each_others_directories() {
 
 #[test]
 fn tools_read_the_directory_but_do_not_convert_it() {
-    let (fixture, parts) = (Fixture::with_data(), Parts::compiled_in());
+    let fixture = Fixture::with_data();
+    let parts = Parts::compiled_in();
     defragment(&parts, &fixture.root).unwrap();
     assert_eq!(status(&fixture.save_snapshot().snapshot).unwrap().revision, 2);
     let scratch = fixture.temp_dir.path().join("copy");
@@ -203,7 +206,8 @@ fn tools_read_the_directory_but_do_not_convert_it() {
 
 #[test]
 fn a_restore_creates_a_memberless_cluster_and_a_second_restore_fails() {
-    let (fixture, mut journal) = (Fixture::with_data(), Memory::default());
+    let fixture = Fixture::with_data();
+    let mut journal = Memory::default();
     let restore = JournalRestore { bump: Some(10), ..fixture.save_snapshot() };
     let restored = restore.run(&fixture.stores, &mut journal, &mut |_| {}).unwrap();
     let head = journal.head().unwrap().unwrap();
@@ -219,7 +223,8 @@ fn a_restore_creates_a_memberless_cluster_and_a_second_restore_fails() {
 
 #[test]
 fn a_damaged_snapshot_creates_no_cluster_and_leaves_no_files() {
-    let (fixture, mut journal) = (Fixture::with_data(), Memory::default());
+    let fixture = Fixture::with_data();
+    let mut journal = Memory::default();
     let restore = fixture.save_snapshot();
     let mut bytes = fs::read(&restore.snapshot).unwrap();
     *bytes.last_mut().unwrap() ^= 1;

@@ -63,7 +63,8 @@ impl LeaderRecordFile {
     /// Creates the directory if it is missing, locks it, and reads the record.
     pub(crate) fn lock(directory: &Path) -> Result<Self, Error> {
         create_dirs(directory)?;
-        let (dir_lock, path) = (lock_dir(directory)?, directory.join(FILE));
+        let dir_lock = lock_dir(directory)?;
+        let path = directory.join(FILE);
         let damaged = || Fault::Corrupt {
             file: path.display().to_string(),
             offset: 0,
@@ -121,7 +122,8 @@ impl LeaderRecordFile {
         if self.stored == Some(record) {
             return Ok(());
         }
-        let (temporary, path) = (self.directory.join(TEMPORARY_FILE), self.directory.join(FILE));
+        let temporary = self.directory.join(TEMPORARY_FILE);
+        let path = self.directory.join(FILE);
         let written = create_file(&temporary).and_then(|mut file| {
             file.write_all(&record.encode())?;
             file.sync_all()?;
@@ -153,7 +155,8 @@ impl LeaderRecord {
         let mut rest = payload.strip_prefix(MAGIC).filter(|_| is_intact)?;
         let mut number = || rest.try_get_u64_le().ok();
         let identity = Identity { cluster: ClusterId(number()?), node: NodeId(number()?) };
-        let (term, leader) = (Term(number()?), number()?);
+        let term = Term(number()?);
+        let leader = number()?;
         Some(Self { identity, term, leader: (leader != 0).then_some(NodeId(leader)) })
     }
 }

@@ -174,7 +174,8 @@ impl CheckpointTransfers {
         let state = self.latest.published();
         let records = self.pace.paced_records(Box::new(state::StateExport::new(&state)));
         // The marker is the snapshot metadata: the last applied entry and the membership.
-        let (id, marker) = (CheckpointId(entropy()), machine_etcd::marker(&state));
+        let id = CheckpointId(entropy());
+        let marker = machine_etcd::marker(&state);
         checkpoint::store(journal, id, &marker, records).map_err(|error| match error {
             CheckpointStoreError::Journal(fault) => fault.into(),
             CheckpointStoreError::Engine(fault) => {
@@ -187,7 +188,8 @@ impl CheckpointTransfers {
     /// Downloads a checkpoint into the spool (the directory for received snapshots), and passes it
     /// to the node as if a peer had sent it as a snapshot.
     fn fetch(&self, checkpoint: Checkpoint) -> Result<(), CheckpointFetchError> {
-        let (started, is_needed) = (Instant::now(), || true);
+        let started = Instant::now();
+        let is_needed = || true;
         let mut journal = self.connect(&is_needed);
         let (marker, mut chunks) = match checkpoint::read(&mut journal, checkpoint) {
             Ok(read) => read,

@@ -80,18 +80,20 @@ impl EngineSync {
         // durable yet.
         let mut synced_index = None;
         let mut has_space = self.sync(&mut synced_index)?;
-        let (sleeper, early_gap) =
-            (&self.shutdown.sync_sleeper, EARLY_SYNC_GAP_MIN.min(sync_interval));
+        let sleeper = &self.shutdown.sync_sleeper;
+        let early_gap = EARLY_SYNC_GAP_MIN.min(sync_interval);
         let is_early_sync_due =
             || self.is_early_sync_due(self.latest.peek(|state| state.applied.index));
-        let (tick, mut since_sync) = (sync_interval.min(CHECK_INTERVAL), Duration::ZERO);
+        let tick = sync_interval.min(CHECK_INTERVAL);
+        let mut since_sync = Duration::ZERO;
         let deferred_interval = sync_interval
             .saturating_mul(DEFERRED_INTERVALS_MAX)
             .min(SYNC_GAP_MAX)
             .max(sync_interval);
         // The applied index at the last incremental sync, and the value of `since_sync` at that
         // time.
-        let (mut incremental_index, mut incremental_at) = (Index(0), Duration::ZERO);
+        let mut incremental_index = Index(0);
+        let mut incremental_at = Duration::ZERO;
         // Each iteration takes one tick, or less if an early sync becomes due. While the disk is
         // full, retry once per tick, and do not sync early.
         while sleeper.wait(if has_space { early_gap } else { tick })
@@ -104,11 +106,12 @@ impl EngineSync {
                 || is_early_sync_due()
                 || self.has_unsynced_non_routine()
             {
-                (has_space, since_sync) = (self.sync(&mut synced_index)?, Duration::ZERO);
+                has_space = self.sync(&mut synced_index)?;
+                since_sync = Duration::ZERO;
                 incremental_at = since_sync;
             } else if since_sync - incremental_at >= sync_interval {
-                (has_space, incremental_at) =
-                    (self.sync_if_only_voter(&mut incremental_index)?, since_sync);
+                has_space = self.sync_if_only_voter(&mut incremental_index)?;
+                incremental_at = since_sync;
             }
             // The mark may be raised to the applied index, because applied entries are committed,
             // and synced in this member's log.

@@ -271,7 +271,8 @@ fn read_mixed_cluster_state(
     let members = members.with_learners(&learners);
     let conf_state = conf_state(&members);
     if conf_state != marker.conf_state {
-        let (members, message) = (Box::new(conf_state), Box::new(marker.conf_state.clone()));
+        let members = Box::new(conf_state);
+        let message = Box::new(marker.conf_state.clone());
         return Err(EtcdSnapshotError::MembersMismatch { members, message });
     }
     let admitted_version =

@@ -50,7 +50,8 @@ impl KeyspaceHash {
     pub(crate) fn from_response(
         HashReport { hash, revision, compacted, newest }: HashReport,
     ) -> Self {
-        let (revision, compacted) = (Revision(revision), Revision(compacted));
+        let revision = Revision(revision);
+        let compacted = Revision(compacted);
         Self { hash, revision, compacted, newest: Revision(newest) }
     }
 }
@@ -84,7 +85,8 @@ impl CompactionHashes {
         shutdown: Arc<Shutdown>,
         runtime: Runtime,
     ) -> Self {
-        let (hashing_permit, is_awaited) = (Arc::new(Semaphore::new(1)), Arc::default());
+        let hashing_permit = Arc::new(Semaphore::new(1));
+        let is_awaited = Arc::default();
         let (by_revision, compaction_started) = Default::default();
         Self {
             by_revision,
@@ -182,7 +184,8 @@ impl CompactionHashes {
             let priority = if is_awaited { Priority::Awaited } else { Priority::Background };
             (!stopping.has_stopped()).then_some(priority)
         });
-        let (is_needed, runtime) = (self.is_hash_needed(&published), self.runtime.clone());
+        let is_needed = self.is_hash_needed(&published);
+        let runtime = self.runtime.clone();
         self.runtime.spawn_blocking(move || {
             if !runtime.block_on(is_needed) {
                 return drop(published);

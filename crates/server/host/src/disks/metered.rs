@@ -96,7 +96,8 @@ impl Backend for MeteredEngine {
     }
 
     fn defragment(&self) -> Result<(), Fault> {
-        let (started, metrics) = (Instant::now(), &self.metrics.engine);
+        let started = Instant::now();
+        let metrics = &self.metrics.engine;
         metrics.defragmenting.set(1);
         let defragmented = self.engine.defragment();
         metrics.defragmenting.set(0);

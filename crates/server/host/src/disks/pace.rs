@@ -125,7 +125,8 @@ impl Pace {
         published: &Published,
         priority: impl Fn() -> Option<Priority> + Send + Sync + 'static,
     ) -> Published {
-        let (view, pace) = (Arc::clone(published.snapshot.view()), Arc::clone(self));
+        let view = Arc::clone(published.snapshot.view());
+        let pace = Arc::clone(self);
         published.with_view(Arc::new(PacedView {
             view,
             pace,
@@ -243,7 +244,8 @@ mod tests {
     #[test]
     fn a_compaction_is_awaited_while_any_caller_waits() {
         let pace = Pace::new(3);
-        let (first, second) = (pace.await_compaction(), pace.await_compaction());
+        let first = pace.await_compaction();
+        let second = pace.await_compaction();
         drop(first);
         assert_eq!(pace.compaction_priority(), Priority::Awaited);
         drop(second);
@@ -265,7 +267,8 @@ mod tests {
 
     #[test]
     fn background_work_pauses_only_after_a_request() {
-        let (pace, worked) = (Pace::new(3), Duration::from_millis(1));
+        let pace = Pace::new(3);
+        let worked = Duration::from_millis(1);
         assert_eq!(pace.turn(Priority::Background, worked), Turn::FREE);
         pace.note_request();
         assert_ne!(pace.turn(Priority::Background, worked), Turn::FREE);

@@ -82,7 +82,8 @@ fn read_step(
     table: Table,
     end: &Bound<Vec<u8>>,
 ) -> Result<(usize, Option<Vec<u8>>), Fault> {
-    let (mut bytes, mut last_key) = (0, None);
+    let mut bytes = 0;
+    let mut last_key = None;
     let bounds = (Bound::Unbounded, end.as_ref().map(Vec::as_slice));
     view.scan_once(
         table,

@@ -277,7 +277,8 @@ mod tests {
         let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
         let directory = tempfile::tempdir().expect("a temporary directory");
         let scratch = Scratch { directory: directory.path().join("copy"), open };
-        let (engine, config) = (Arc::new(SecondEngine::default()), config(NodeId(1), "".into()));
+        let engine = Arc::new(SecondEngine::default());
+        let config = config(NodeId(1), "".into());
         let empty = Machine::open((scratch.open)(directory.path())?, config.state)?;
         let mut content =
             hosting::SnapshotEncoder::new(Box::new(StateExport::new(empty.published())));

@@ -47,7 +47,8 @@ pub fn send_snapshot_file(
     sender: &mpsc::Sender<SnapshotChunk>,
     pace: &Pace,
 ) -> Result<io::Result<()>, Fault> {
-    let (started, mut time_slice) = (Instant::now(), TimeSlicer::default());
+    let started = Instant::now();
+    let mut time_slice = TimeSlicer::default();
     let mut write_pass = |out: &mut dyn Write| -> Result<io::Result<FileHead>, Fault> {
         let mut writer = BoltWriter::new(out);
         let dumped = dump(published, &mut |item| match item {
@@ -75,7 +76,8 @@ pub fn send_snapshot_file(
         );
     };
     log_progress("sending database snapshot to client", None);
-    let (buffer, remaining_bytes) = (meta_pages.pages(), meta_pages.size());
+    let buffer = meta_pages.pages();
+    let remaining_bytes = meta_pages.size();
     let mut out =
         Chunker { sender, version: &version, buffer, remaining_bytes, hasher: Hasher::new() };
     Ok(write_pass(&mut out)?.and_then(|second_meta_pages| {

@@ -259,7 +259,8 @@ impl FreeSpace {
     /// Returns the function with which the log waits for space. Each call waits for one check,
     /// which may release the reserve.
     pub(crate) fn log_waiter(self: &Arc<Self>) -> SpaceWaiter {
-        let (free_space, warned_at) = (Arc::clone(self), Cell::new(None::<Instant>));
+        let free_space = Arc::clone(self);
+        let warned_at = Cell::new(None::<Instant>);
         Box::new(move || {
             if warned_at.get().is_none_or(|at| at.elapsed() >= WAIT_WARNING_INTERVAL) {
                 warn!("disk is full; the raft log waits for free space");
@@ -359,7 +360,8 @@ impl WatchedDisk {
             self.reserve_size = if full { 0 } else { self.limits.reserve };
             self.reserve_failed_at = Some(Instant::now());
         } else {
-            (self.reserve_size, self.reserve_failed_at) = (self.limits.reserve, None);
+            self.reserve_size = self.limits.reserve;
+            self.reserve_failed_at = None;
         }
         self.measure();
     }

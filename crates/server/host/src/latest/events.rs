@@ -85,7 +85,9 @@ impl ClusterEventLog {
             (AlarmType::Nospace, "its data exceeds the quota", "an operator disarmed it"),
             (AlarmType::Corrupt, "its data differs", "it was repaired, or an operator disarmed it"),
         ] {
-            let (alarm_name, before, after) = (kind.as_str_name(), before.of(kind), after.of(kind));
+            let alarm_name = kind.as_str_name();
+            let before = before.of(kind);
+            let after = after.of(kind);
             for alarm in after.iter().filter(|alarm| !before.contains(alarm)) {
                 self.record_observed(
                     &Incident::AlarmRaised(alarm_name, NodeId(alarm.member_id)),

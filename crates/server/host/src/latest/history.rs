@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_leader_change_counts_as_recent_for_an_hour() {
-        let (mut history, start) = (ClusterHistory::default(), Instant::now());
+        let mut history = ClusterHistory::default();
+        let start = Instant::now();
         history.note_leader_change(start);
         history.note_leader_change(start + RECENT_WINDOW / 2);
         assert_eq!(samples(&history, start + RECENT_WINDOW / 2), ["etcdd_recent_leader_changes 2"]);
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_learner_keeps_its_start_time_until_it_is_promoted() {
-        let (mut history, start) = (ClusterHistory::default(), Instant::now());
+        let mut history = ClusterHistory::default();
+        let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
         history.set_learners(start, &[NodeId(0xa), NodeId(0xb)]);
         history.set_learners(after(5), &[NodeId(0xb), NodeId(0xc)]);

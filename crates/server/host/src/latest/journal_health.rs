@@ -101,8 +101,8 @@ mod tests {
 
     #[test]
     fn an_unreachable_database_does_not_reject_requests() {
-        let (health, fault) =
-            (JournalHealth::default(), Fault::new(FaultKind::Unreachable, "gone"));
+        let health = JournalHealth::default();
+        let fault = Fault::new(FaultKind::Unreachable, "gone");
         health.note_failure(&fault, JournalAccess::Head);
         assert_eq!((health.fault(), health.rejecting_fault()), (Some(fault), None));
         health.note_success(JournalAccess::Head);

@@ -52,7 +52,8 @@ impl AutoCompactionLog {
     /// Logs the start of a compaction. Returns `None` if the command is not a compaction.
     pub(crate) fn begin(command: &Command, config: &state::Config) -> Option<Self> {
         let CommandOp::Compact(request) = CommandOp::of(command) else { return None };
-        let (revision, retention) = (request.revision, config.retention?);
+        let revision = request.revision;
+        let retention = config.retention?;
         let retry_interval = retention.interval().max(config.lease.retry);
         let compaction_log = Self { revision, retention, retry_interval, started: Instant::now() };
         let (mode, period, retained_revisions) = compaction_log.log_fields();

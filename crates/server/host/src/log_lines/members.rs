@@ -112,7 +112,9 @@ pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Erro
 }
 
 fn log_accepted_change(identity: Identity, change: &MemberChange, member: &Member) {
-    let (cluster, node, id) = (identity.cluster, identity.node, change.id());
+    let cluster = identity.cluster;
+    let node = identity.node;
+    let id = change.id();
     match change {
         MemberChange::Add(_) => info!(
             "cluster-id" = %cluster,
@@ -149,7 +151,8 @@ fn log_accepted_change(identity: Identity, change: &MemberChange, member: &Membe
 
 /// Logs the voters and learners with the wording of etcd's Raft library.
 fn log_configuration(node: NodeId, members: &Members) {
-    let (mut voters, mut learners) = (Vec::new(), Vec::new());
+    let mut voters = Vec::new();
+    let mut learners = Vec::new();
     for (id, member) in &members.current {
         (if member.is_learner { &mut learners } else { &mut voters }).push(id.to_string());
     }

@@ -46,7 +46,8 @@ pub(crate) fn log_failed(node: NodeId, error: &str) {
 
 /// Logs why a stopping member does not attempt a leadership transfer.
 pub(crate) fn log_skipped(latest: &LatestState) {
-    let (node, leader) = (latest.identity.node, latest.leader_status().leadership.leader);
+    let node = latest.identity.node;
+    let leader = latest.leader_status().leadership.leader;
     let reason = if leader != Some(node) {
         "; local server is not leader"
     } else if latest.published().members.voters() <= 1 {

@@ -66,7 +66,8 @@ impl Metrics {
     }
 
     fn add_counters(&self, page: &mut Page) {
-        let (keyspace, leases) = (&self.keyspace, &self.leases);
+        let keyspace = &self.keyspace;
+        let leases = &self.leases;
         let ranges = keyspace.ranges.get() + self.range_reads.get();
         let transactions = keyspace.transactions.get() + self.txn_reads.get();
         for (name, count) in [

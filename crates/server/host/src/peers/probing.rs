@@ -28,7 +28,8 @@ pub(crate) async fn run(peers: &Arc<PeerNetwork>, metrics: &Arc<Metrics>) {
         for &id in
             members.current.keys().filter(|id| **id != peers.node && peers.is_connected(**id))
         {
-            let (peers, metrics) = (Arc::clone(peers), Arc::clone(metrics));
+            let peers = Arc::clone(peers);
+            let metrics = Arc::clone(metrics);
             requests.spawn(async move {
                 let started = Instant::now();
                 if peers.version_of(id).await.is_some() {

@@ -38,7 +38,8 @@ impl PeerNetwork {
     /// by member ID.
     pub(crate) async fn server_names(self: &Arc<Self>) -> Vec<(NodeId, String)> {
         let members = self.latest.peek(|state| Arc::clone(&state.members));
-        let (mut names, mut requests) = (BTreeMap::new(), JoinSet::new());
+        let mut names = BTreeMap::new();
+        let mut requests = JoinSet::new();
         for &id in members.current.keys() {
             names.insert(id, UNREACHABLE.to_owned());
             let peers = Arc::clone(self);

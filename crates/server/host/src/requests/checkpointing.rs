@@ -36,7 +36,8 @@ async fn execute(
     requests: &LocalRequests,
     peer_rpc: &PeerRpcService,
 ) -> Option<Event> {
-    let (shutdown, clock) = (&requests.shutdown, requests.effects.clock);
+    let shutdown = &requests.shutdown;
+    let clock = requests.effects.clock;
     Some(match effect {
         Effect::AwaitAppend => {
             Event::Appended(shutdown.unless_stopped(transfers.to_store.next()).await?)

@@ -199,8 +199,8 @@ impl LeadershipHandover {
     /// Transfers leadership whenever this member is the leader and its disk is full. Each attempt
     /// tries a different voter.
     pub(crate) async fn transfer_when_disk_full(&self, mut is_full: watch::Receiver<bool>) {
-        let (mut status, local_id) =
-            (self.latest.watch_leader_status(), Some(self.latest.identity.node));
+        let mut status = self.latest.watch_leader_status();
+        let local_id = Some(self.latest.identity.node);
         let mut attempts = 0;
         while is_full.wait_for(|is_full| *is_full).await.is_ok()
             && status.wait_for(|status| status.leadership.leader == local_id).await.is_ok()
@@ -208,7 +208,8 @@ impl LeadershipHandover {
             if !*is_full.borrow() {
                 continue;
             }
-            let (next_attempt, successors) = (sleep(RETRY_INTERVAL), self.successors());
+            let next_attempt = sleep(RETRY_INTERVAL);
+            let successors = self.successors();
             if !successors.is_empty() {
                 // A failure is ignored, because the next iteration retries.
                 let to = successors[attempts % successors.len()];

@@ -180,7 +180,8 @@ impl LeaseRequests {
     /// changes. It does not wait for `work` then, because `work` may be blocked on a quorum or a
     /// disk that the next leader does not need.
     async fn as_leader<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let (initial_status, node) = (self.latest.leader_status(), self.latest.identity.node);
+        let initial_status = self.latest.leader_status();
+        let node = self.latest.identity.node;
         let is_deposed = |current: &LeaderStatus| {
             (current.leadership.term, current.leadership.leader)
                 != (initial_status.leadership.term, Some(node))

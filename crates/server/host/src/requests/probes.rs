@@ -44,12 +44,14 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
     /// queries its peers only after a whole election timeout, when their reports already show the
     /// failure.
     pub(crate) async fn run(&self) {
-        let (election_timeout, mut low_space_since) = (self.election_timeout(), None);
-        let (mut grace_period, mut disk_health) =
-            (ProbeGracePeriod::default(), ServingHealth::Healthy);
+        let election_timeout = self.election_timeout();
+        let mut low_space_since = None;
+        let mut grace_period = ProbeGracePeriod::default();
+        let mut disk_health = ServingHealth::Healthy;
         loop {
-            let (started, mut probe, mut health_while_late) =
-                (Instant::now(), pin!(self.requests.probe()), ServingHealth::Healthy);
+            let started = Instant::now();
+            let mut probe = pin!(self.requests.probe());
+            let mut health_while_late = ServingHealth::Healthy;
             let is_late = timeout(election_timeout / 4, &mut probe).await.is_err();
             if is_late {
                 self.requests.latest.probe.lock().report = ProbeReport::Overdue;
@@ -119,11 +121,12 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
         health_while_late: &mut ServingHealth,
     ) {
         let LocalRequests { free_space, latest, .. } = self.requests;
-        let (local_id, election_timeout) = (latest.identity.node, self.election_timeout());
+        let local_id = latest.identity.node;
+        let election_timeout = self.election_timeout();
         sleep_until(started + election_timeout).await;
         loop {
-            let (reports, waited) =
-                (self.collect_peer_reports(election_timeout / 4).await, started.elapsed());
+            let reports = self.collect_peer_reports(election_timeout / 4).await;
+            let waited = started.elapsed();
             let members = latest.peek(|state| Arc::clone(&state.members));
             // A learner has no election timer, so consensus never notices that its leader is gone.
             let is_learner = members.current.get(&local_id).is_some_and(|member| member.is_learner);

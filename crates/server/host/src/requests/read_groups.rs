@@ -52,8 +52,8 @@ impl ReadGroups {
         // Unlock before spawning: a runtime that is shutting down drops a new task immediately, and
         // `CloseGroupOnDrop` takes the lock.
         drop(open_groups);
-        let (close_guard, request) =
-            (CloseGroupOnDrop { groups: self.clone(), runtime: runtime_id }, request());
+        let close_guard = CloseGroupOnDrop { groups: self.clone(), runtime: runtime_id };
+        let request = request();
         tokio::spawn(async move {
             drop(close_guard);
             tokio::select! {
@@ -96,7 +96,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_does_not_join_a_request_that_has_started() {
-        let (groups, (started_sender, started)) = (ReadGroups::default(), oneshot::channel());
+        let groups = ReadGroups::default();
+        let (started_sender, started) = oneshot::channel();
         let first = groups.join(|| async {
             started_sender.send(()).expect("the test must still be waiting");
             pending().await
@@ -126,7 +127,8 @@ mod tests {
                 .build()
                 .expect("a current-thread runtime can be built")
         };
-        let (groups, paused) = (ReadGroups::default(), new_runtime());
+        let groups = ReadGroups::default();
+        let paused = new_runtime();
         let open_group = |runtime: &runtime::Runtime| {
             let _entered = runtime.enter();
             groups.join(pending)

@@ -35,10 +35,12 @@ impl RegistrationDriver {
     /// member stops for another reason.
     pub(crate) async fn run(self: Arc<Self>) {
         let consensus::Config { heartbeat, election_timeout, .. } = self.config.consensus;
-        let (own, expiry_rounds) = (self.local_member(), EXPIRY_ROUNDS);
+        let own = self.local_member();
+        let expiry_rounds = EXPIRY_ROUNDS;
         let config =
             registration::Config { local_member: own, heartbeat, election_timeout, expiry_rounds };
-        let (mut machine, mut event) = (registration::MemberRegistration::new(config), Event::Done);
+        let mut machine = registration::MemberRegistration::new(config);
+        let mut event = Event::Done;
         loop {
             event = match machine.next(event) {
                 Effect::Stop(StopReason::Removed) => return self.shutdown.stop_removed(),

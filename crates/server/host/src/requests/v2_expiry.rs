@@ -22,7 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Proposes the current time whenever a key has expired, and sleeps while no key has a TTL. The
 /// caller must cancel it when the member stops.
 pub(crate) async fn run(requests: Arc<LocalRequests>, reads: Arc<BlockingReads>) {
-    let (latest, mut last_error) = (&requests.latest, None);
+    let latest = &requests.latest;
+    let mut last_error = None;
     loop {
         sleep(CHECK_INTERVAL).await;
         let has_v2_keys = latest.peek(|state| state.v2_summary().bytes > 0);

@@ -42,7 +42,8 @@ pub struct WatchStream {
 impl WatchStream {
     /// Opens a stream without watchers.
     pub(crate) fn open(requests: &LocalRequests, memory: &Memory) -> Result<Self, Error> {
-        let (queues, metrics) = (Arc::clone(&requests.queues), Arc::clone(&requests.metrics));
+        let queues = Arc::clone(&requests.queues);
+        let metrics = Arc::clone(&requests.metrics);
         let id = StreamId(requests.ids.next_id());
         let responses = queues.streams.open(id, memory);
         if let Err(error) =

@@ -161,7 +161,8 @@ fn final_members(
     published: &Published,
     learners_max: usize,
 ) -> Result<(Arc<Members>, Index), StopReason> {
-    let (mut members, mut last_kept) = (Arc::clone(&published.members), published.applied.index);
+    let mut members = Arc::clone(&published.members);
+    let mut last_kept = published.applied.index;
     while last_kept < opened_log.last.index {
         for entry in read_after(opened_log, last_kept)? {
             let next_members =
@@ -174,7 +175,8 @@ fn final_members(
                     Ok((members, last_kept))
                 };
             }
-            (members, last_kept) = (next_members, entry.index);
+            members = next_members;
+            last_kept = entry.index;
         }
     }
     Ok((members, last_kept))

@@ -118,8 +118,8 @@ impl StartupContext {
         let threads = MemberThreads::start(&effects, space);
         let registration = self.spawn_proposers(&effects, &upkeep.requests, proposals);
         let checkpoints = effects.journal.as_ref().map(|journal| {
-            let (store, requests) =
-                (Arc::clone(&journal.checkpoints), Arc::clone(&upkeep.requests));
+            let store = Arc::clone(&journal.checkpoints);
+            let requests = Arc::clone(&upkeep.requests);
             let writer = checkpointing::run(Arc::clone(&store), requests, Arc::clone(&peer_rpc));
             async { tokio::join!(writer, store.run_fetcher()).0 }
         });
@@ -185,8 +185,8 @@ impl StartupContext {
         }));
         let (calls, queued_calls) = std::sync::mpsc::channel();
         let journal = self.build_checkpoints(&shutdown).map(|checkpoints| {
-            let (health, report_lock) =
-                (Arc::clone(&checkpoints.health), parking_lot::Mutex::new(()));
+            let health = Arc::clone(&checkpoints.health);
+            let report_lock = parking_lot::Mutex::new(());
             Arc::new(JournalSubsystem { calls, report_lock, checkpoints, health })
         });
         let images = Arc::new(
@@ -221,7 +221,8 @@ impl StartupContext {
 
     /// Creates the checkpoint subsystem, if the member has a journal.
     fn build_checkpoints(&self, shutdown: &Arc<Shutdown>) -> Option<Arc<CheckpointTransfers>> {
-        let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
+        let journaling = self.journaling.as_ref()?;
+        let health = self.latest.journal.clone()?;
         Some(Arc::new(wire!(CheckpointTransfers {
             self: [free_space, latest, metrics, queues, spool, runtime],
             journaling: [open];
@@ -245,7 +246,8 @@ impl StartupContext {
     ) -> Option<Arc<RegistrationDriver>> {
         effects.shutdown.spawn(own_proposals::run(Arc::clone(requests), proposals));
         effects.shutdown.spawn(v2_expiry::run(Arc::clone(requests), Arc::clone(&effects.reads)));
-        let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
+        let journaling = self.journaling.as_ref()?;
+        let health = self.latest.journal.clone()?;
         effects.shutdown.spawn(full_journal::run(Arc::clone(requests), Arc::clone(&health)));
         let registration = Arc::new(wire!(RegistrationDriver {
             effects: [config, latest, peers, shutdown],
@@ -306,8 +308,10 @@ impl StartupContext {
 
     /// Spawns the tasks that monitor connections, snapshot transfers and disks.
     fn spawn_tasks(&self, effects: &EffectExecutor, handover: Arc<LeadershipHandover>) {
-        let (peers, metrics) = (Arc::clone(&effects.peers), Arc::clone(&self.metrics));
-        let (config, queues) = (Arc::clone(&self.config), Arc::clone(&self.queues));
+        let peers = Arc::clone(&effects.peers);
+        let metrics = Arc::clone(&self.metrics);
+        let config = Arc::clone(&self.config);
+        let queues = Arc::clone(&self.queues);
         let is_full = self.free_space.watch_full();
         let failed_receiver = effects.snapshot_sender.failed_receiver.subscribe();
         let damage = effects.snapshot_sender.damage.subscribe();

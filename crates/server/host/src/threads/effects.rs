@@ -428,7 +428,8 @@ impl EffectExecutor {
         self.engine_sync.note_applied(entries);
         let config = &self.config.state;
         if !applied.conf_changes.is_empty() {
-            let (identity, previous) = (self.latest.identity, self.latest.published());
+            let identity = self.latest.identity;
+            let previous = self.latest.published();
             log_lines::members::log_applied_changes(
                 identity,
                 &previous,
@@ -455,8 +456,8 @@ impl EffectExecutor {
     fn note_compaction_step(&self, step: &CompactionProgress, took: Duration) {
         let totals = self.metrics.note_compaction_step(step, took);
         let Some((revision, totals)) = step.finished.zip(totals) else { return };
-        let (hash_result, in_use_bytes) =
-            (self.hashes.wait_for_hash(revision), step.published.size());
+        let hash_result = self.hashes.wait_for_hash(revision);
+        let in_use_bytes = step.published.size();
         let stores = Arc::downgrade(&self.stores);
         self.runtime.spawn(async move {
             let hash_result = hash_result
@@ -475,7 +476,8 @@ impl EffectExecutor {
 
     /// Reads history for lagging watchers, on another thread.
     fn read_for_watchers(&self, request: ReadRequest) {
-        let (reads, queues) = (Arc::clone(&self.reads), Arc::clone(&self.queues));
+        let reads = Arc::clone(&self.reads);
+        let queues = Arc::clone(&self.queues);
         self.runtime.spawn(async move {
             let token = request.token;
             let _grant = queues.streams.charge(request.bytes_max + request.revision_bytes_max);
@@ -489,7 +491,8 @@ impl EffectExecutor {
 
     /// Reads old log entries on another thread, because the disk may be slow.
     fn read_log(&self, first: Index, last: Index, bytes_max: usize) {
-        let (stores, queues) = (Arc::clone(&self.stores), Arc::clone(&self.queues));
+        let stores = Arc::clone(&self.stores);
+        let queues = Arc::clone(&self.queues);
         let shutdown = Arc::clone(&self.shutdown);
         self.runtime.spawn_blocking(move || {
             let read = catch_panic(|| {
@@ -520,7 +523,8 @@ mod tests {
 
     #[test]
     fn only_a_put_is_short_enough_to_be_applied_inline() {
-        let (mut put, mut delete) = (Command::default(), Command::default());
+        let mut put = Command::default();
+        let mut delete = Command::default();
         put.put.get_or_insert_default();
         delete.delete_range.get_or_insert_default();
         let results = [put, delete].map(|mut command| {

@@ -40,7 +40,8 @@ pub(crate) fn start(
 ) {
     let name = format!("journal-{}", effects.latest.identity.node);
     let idle_timeout = IDLE_TIMEOUT.max(2 * effects.config.consensus.election_timeout);
-    let (shutdown, effects) = (Arc::downgrade(&effects.shutdown), Arc::downgrade(effects));
+    let shutdown = Arc::downgrade(&effects.shutdown);
+    let effects = Arc::downgrade(effects);
     let run = move || {
         let result = catch_panic(|| Ok(serve(&effects, &open_journal, &calls, idle_timeout)));
         if let (Err(reason), Some(shutdown)) = (result, shutdown.upgrade()) {
@@ -61,7 +62,8 @@ fn serve(
     calls: &Receiver<Option<JournalCall>>,
     idle_timeout: Duration,
 ) -> Option<Infallible> {
-    let (mut journal, mut vacuum_checked_at) = (open_journal(), Instant::now());
+    let mut journal = open_journal();
+    let mut vacuum_checked_at = Instant::now();
     loop {
         let call = match calls.recv_timeout(idle_timeout) {
             Err(RecvTimeoutError::Timeout) => {
@@ -75,8 +77,8 @@ fn serve(
         let (ticket, request) = call.flatten()?;
         let started = Instant::now();
         let response = request.execute(&mut *journal);
-        let (took, is_write_ok) =
-            (started.elapsed(), matches!(response, JournalResponse::Written(Ok(_))));
+        let took = started.elapsed();
+        let is_write_ok = matches!(response, JournalResponse::Written(Ok(_)));
         let effects = effects.upgrade()?;
         let subsystem = effects.journal.as_ref()?;
         let report_guard = subsystem.report_lock.lock();
@@ -94,7 +96,8 @@ fn serve(
         // leader lose leadership.
         let was_fast = took < effects.config.consensus.election_timeout / 4;
         if is_write_ok && was_fast && vacuum_checked_at.elapsed() >= VACUUM_CHECK_INTERVAL {
-            let (health, metrics) = (Arc::clone(&subsystem.health), Arc::clone(&effects.metrics));
+            let health = Arc::clone(&subsystem.health);
+            let metrics = Arc::clone(&effects.metrics);
             drop(effects);
             vacuum_checked_at = Instant::now();
             match journal.held_transactions() {
@@ -124,7 +127,8 @@ fn record_call(
     response: &JournalResponse,
     took: Duration,
 ) {
-    let (metrics, health) = (&effects.metrics.journal, &subsystem.health);
+    let metrics = &effects.metrics.journal;
+    let health = &subsystem.health;
     let (fault, access) = match response {
         JournalResponse::Read(read_result) => {
             metrics.count_call("read", read_result);

@@ -158,7 +158,8 @@ impl SnapshotSender {
                 "peer needs another snapshot right after the last one"
             );
         }
-        let (latest, failed_receiver) = (Arc::clone(&self.latest), self.failed_receiver.clone());
+        let latest = Arc::clone(&self.latest);
+        let failed_receiver = self.failed_receiver.clone();
         let content = Box::new(LeaderSnapshotSource { content, to, term, latest, failed_receiver });
         if !self.peers.send_snapshot(to, (header, content), SnapshotPurpose::CatchUp) {
             self.metrics.snapshots_sent.end(to, false);

@@ -89,7 +89,9 @@ impl TestCluster {
     fn add_slot(&mut self, id: NodeId, log: Disk) {
         let directory = TempDir::new().expect("there is room for a folder");
         let disk = SmallDisk::new(directory.path());
-        let (engine, stall, log_stall) = (MemDisk::new(), Stall::default(), Stall::default());
+        let engine = MemDisk::new();
+        let stall = Stall::default();
+        let log_stall = Stall::default();
         let slot = MemberSlot { log, engine, disk, stall, log_stall, directory, running: None };
         self.slots.insert(id, slot);
     }

@@ -47,7 +47,8 @@ struct ClockedRaft {
 impl CurrentLeaders {
     /// Returns the consensus factory for a member with this transport.
     pub(crate) fn consensus(&self, transport: &Arc<dyn Transport>) -> MakeConsensus {
-        let (leaders, transport) = (self.clone(), Arc::downgrade(transport));
+        let leaders = self.clone();
+        let transport = Arc::downgrade(transport);
         Box::new(move |now, config, start| {
             let raft = Raft::new(now, Config { election_timeout: NEVER, ..config.clone() }, start);
             Box::new(ClockedRaft { raft, config, now, next_tick: now, leaders, transport })
@@ -138,14 +139,16 @@ impl Consensus for ClockedRaft {
 
     fn handle_timeout(&mut self, now: Time) {
         if now >= self.next_tick {
-            (self.now, self.next_tick) = (self.now + self.tick_size(), now + self.config.heartbeat);
+            self.now = self.now + self.tick_size();
+            self.next_tick = now + self.config.heartbeat;
         }
         self.raft.handle_timeout(self.now);
     }
 
     fn poll(&mut self) -> Option<Effect> {
         // Register a new leader before it sends its first message.
-        let (id, is_leader) = (self.config.id, self.raft.status().role == Role::Leader);
+        let id = self.config.id;
+        let is_leader = self.raft.status().role == Role::Leader;
         self.leaders.with(|all| if is_leader { all.insert(id) } else { all.remove(&id) });
         self.raft.poll()
     }

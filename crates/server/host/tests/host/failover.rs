@@ -89,7 +89,8 @@ async fn keep_alives_that_a_stalled_leader_cannot_serve_go_to_its_successor() {
         config.inline = Inline { apply: false, keep: false };
     })
     .await;
-    let (stuck, follower) = (cluster.member(old_leader), cluster.member(followers[0]));
+    let stuck = cluster.member(old_leader);
+    let follower = cluster.member(followers[0]);
     cluster.slots[&old_leader].stall.begin();
     write(follower, "a", "1").await;
     until_status(stuck, "an entry that is not applied", |commit, applied| commit > applied).await;

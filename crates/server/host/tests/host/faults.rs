@@ -172,8 +172,10 @@ async fn a_malformed_proposal_of_a_peer_stops_no_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pending_peer_rpc_does_not_keep_a_stopped_members_transport_alive() {
-    let (mut cluster, one) = (TestCluster::new(2), NodeId(1));
-    let (member, mut context) = (cluster.member(one).clone(), Context::from_waker(Waker::noop()));
+    let mut cluster = TestCluster::new(2);
+    let one = NodeId(1);
+    let member = cluster.member(one).clone();
+    let mut context = Context::from_waker(Waker::noop());
     let mut request = pin!(member.cluster().query_member(NodeId(2), PeerRequest::Probe(())));
     while request.as_mut().poll(&mut context).is_ready() {
         request.set(member.cluster().query_member(NodeId(2), PeerRequest::Probe(())));

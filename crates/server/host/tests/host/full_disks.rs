@@ -110,17 +110,20 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
     let cluster = TestCluster::with_config(3, |config| {
-        (config.trim.kept_entries_max, config.trim.kept_bytes_max) = (100_000, 100 << 20);
+        config.trim.kept_entries_max = 100_000;
+        config.trim.kept_bytes_max = 100 << 20;
     });
     let leader = cluster.leader().await;
     let id = cluster.other_than(leader);
-    let (follower, slot) = (cluster.member(id), &cluster.slots[&id]);
+    let follower = cluster.member(id);
+    let slot = &cluster.slots[&id];
     write(follower, "a", "1").await;
     slot.disk.fill();
     until_refused(follower, || put("b", "1")).await;
     slot.engine.fill();
 
-    let (value, mut written) = ("x".repeat(100_000), 0);
+    let value = "x".repeat(100_000);
+    let mut written = 0;
     while follower.keyspace().linearize().await != Err(Error::TimedOut(TimeoutCause::Applying)) {
         assert!(written < 16 << 20, "the follower has accepted more than its disk can hold");
         write(cluster.member(leader), "large", &value).await;

@@ -53,7 +53,9 @@ impl JournalCluster {
 
     /// Starts a member with the peer URL of the member `address`.
     fn start_at(&self, id: u64, address: u64) -> StartedMember {
-        let (id, engine, inbox) = (NodeId(id), MemDisk::new(), Arc::new(Inbox::default()));
+        let id = NodeId(id);
+        let engine = MemDisk::new();
+        let inbox = Arc::new(Inbox::default());
         let components = MemberComponents {
             log: Disk::new().create(Identity { node: id, cluster: CLUSTER }).expect("it is new"),
             backend: Arc::new(MemBackend::open(&engine).expect("it is new")),
@@ -151,7 +153,8 @@ async fn data_survives_after_all_members_have_stopped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_member_starts_from_the_checkpoint_of_a_trimmed_journal() {
     let cluster = JournalCluster::new();
-    let (one, value) = (cluster.join(1).await, "v".repeat(1_000));
+    let one = cluster.join(1).await;
+    let value = "v".repeat(1_000);
     write(&one.handle, "first", "1").await;
     within("a trim", async {
         while cluster.head().trimmed == Index(0) {
@@ -172,7 +175,9 @@ async fn an_empty_member_starts_from_the_checkpoint_of_a_trimmed_journal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_member_expires_and_leaves_no_metrics() {
     let cluster = JournalCluster::new();
-    let (one, two, three) = (cluster.join(1).await, cluster.join(2).await, cluster.join(3).await);
+    let one = cluster.join(1).await;
+    let two = cluster.join(2).await;
+    let three = cluster.join(3).await;
     one.until_members(&[1, 2, 3]).await;
     cluster.kill(two);
     three.until_members(&[1, 3]).await;
@@ -183,7 +188,8 @@ async fn a_killed_member_expires_and_leaves_no_metrics() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partitioned_member_learns_that_it_has_expired() {
     let cluster = JournalCluster::new();
-    let (one, two) = (cluster.join(1).await, cluster.join(2).await);
+    let one = cluster.join(1).await;
+    let two = cluster.join(2).await;
     one.until_members(&[1, 2]).await;
     cluster.network.cut(one.id, two.id);
     cluster.network.cut(two.id, one.id);
@@ -266,8 +272,10 @@ async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_does_not_wait_for_a_blocked_call() {
     let cluster = JournalCluster::new();
-    let (one, two) = (cluster.join(1).await, cluster.join(2).await);
-    let (journal, (release, released)) = (cluster.journal.clone(), mpsc::channel::<()>());
+    let one = cluster.join(1).await;
+    let two = cluster.join(2).await;
+    let journal = cluster.journal.clone();
+    let (release, released) = mpsc::channel::<()>();
     let (blocks, blocked) = tokio::sync::oneshot::channel();
     let blocking = thread::spawn(move || {
         journal.with(|_| {

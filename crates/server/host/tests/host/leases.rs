@@ -23,7 +23,8 @@ const TTL_S: i64 = 3600;
 pub(crate) fn grant(ttl_s: i64) -> Command {
     let mut command = Command::default();
     let grant = command.lease_grant.get_or_insert_default();
-    (grant.id, grant.ttl) = (LEASE.0, ttl_s);
+    grant.id = LEASE.0;
+    grant.ttl = ttl_s;
     command
 }
 
@@ -201,7 +202,8 @@ async fn until_behind(member: &MemberHandle, entries: u64) {
 /// Revokes the lease while the apply backlog is so large that a put is rejected.
 async fn revoke_under_load(cluster: TestCluster) -> Result<Outcome, Error> {
     let one = cluster.leader().await;
-    let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
+    let member = cluster.member(one);
+    let stall = &cluster.slots[&one].stall;
     grant_with_key(&cluster, one, TTL_S).await;
     until_idle(member).await;
     stall.begin();
@@ -231,11 +233,13 @@ async fn revoke_under_load(cluster: TestCluster) -> Result<Outcome, Error> {
 async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
     // The puts wait for the engine, and must not time out.
     let ordinary = TestCluster::with_config(1, |config| {
-        (config.inline, config.request_timeout) = (NO_INLINE, NEVER)
+        config.inline = NO_INLINE;
+        config.request_timeout = NEVER;
     });
     assert_eq!(revoke_under_load(ordinary).await, Err(Error::TooManyRequests));
     let urgent = TestCluster::with_config(1, |config| {
-        (config.inline, config.request_timeout) = (NO_INLINE, NEVER);
+        config.inline = NO_INLINE;
+        config.request_timeout = NEVER;
         config.urgent_revocations = true;
     });
     let revoked = revoke_under_load(urgent).await;
@@ -245,11 +249,13 @@ async fn an_urgent_revocation_is_accepted_where_a_put_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_can_wait_for_committed_entries() {
     let cluster = TestCluster::with_config(1, |config| {
-        (config.inline, config.request_timeout) = (NO_INLINE, NEVER);
+        config.inline = NO_INLINE;
+        config.request_timeout = NEVER;
         config.renewals_wait = true;
     });
     let one = cluster.leader().await;
-    let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
+    let member = cluster.member(one);
+    let stall = &cluster.slots[&one].stall;
     grant_with_key(&cluster, one, TTL_S).await;
     assert_eq!(retry_on_timeout(|| member.keyspace().keep_alive(LEASE)).await, Ok(Some(TTL_S)));
     until_idle(member).await;

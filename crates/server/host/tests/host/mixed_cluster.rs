@@ -84,7 +84,8 @@ fn invalid_grant() -> Command {
     let grant = command.auth_role_grant_permission.get_or_insert_default();
     grant.name = "role".into();
     let permission = grant.perm.get_or_insert_default();
-    (permission.key, permission.range_end) = ("b".into(), "a".into());
+    permission.key = "b".into();
+    permission.range_end = "a".into();
     command
 }
 
@@ -262,7 +263,8 @@ async fn an_invalid_snapshot_from_etcd_is_rejected() {
 /// the leader has applied it.
 async fn forward(cluster: &TestCluster, leader: NodeId, mut command: Command) {
     command.header.get_or_insert_default().id = 1;
-    let (from, handle) = (cluster.other_than(leader), cluster.member(leader));
+    let from = cluster.other_than(leader);
+    let handle = cluster.member(leader);
     let before = handle.cluster().published().applied.index;
     let body = Body::Propose { entries: vec![(EntryKind::Normal, command.encode_to_vec().into())] };
     let message = consensus::Message { from, to: leader, term: None, body };
@@ -274,7 +276,8 @@ async fn forward(cluster: &TestCluster, leader: NodeId, mut command: Command) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_that_an_older_etcd_lacks_raises_no_alarm_if_the_data_matches() {
     let (cluster, leader) = mixed_cluster(2).await;
-    let (handle, peer) = (cluster.member(leader), cluster.other_than(leader));
+    let handle = cluster.member(leader);
+    let peer = cluster.other_than(leader);
     let alarms = || handle.keyspace().published().alarms.of(AlarmType::Corrupt);
     handle.keyspace().execute(add_role()).await.expect("the role is new");
     cluster.transports.etcd_releases.lock().insert(peer, [3, 5, 8]);

@@ -47,7 +47,8 @@ impl NonMember {
     /// Sends a peer RPC whose fields are `numbers`, and checks that the response does not contain
     /// the secret. Returns the response as text.
     async fn call(&mut self, rpc: u32, numbers: &[u64]) -> String {
-        let (mut fields, mut request) = (Vec::new(), vec![1]);
+        let mut fields = Vec::new();
+        let mut request = vec![1];
         (1..).zip(numbers).for_each(|(tag, number)| uint64::encode(tag, number, &mut fields));
         field::encode(rpc, &fields, &mut request);
         self.network.call(self.member, CallTicket(0), request.into());
@@ -97,7 +98,8 @@ impl Sink for RecordingSink {
 async fn the_steps_of_a_repair_return_no_data() {
     let (cluster, leader) = TestCluster::with_leader(3).await;
     write(cluster.member(leader), "key", SECRET).await;
-    let (mut outsider, target) = (NonMember::new(&cluster, leader), cluster.other_than(leader).0);
+    let mut outsider = NonMember::new(&cluster, leader);
+    let target = cluster.other_than(leader).0;
     assert!(outsider.call_with_retry(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
     within("a copy for the named member", async {
         // Retry, because an election can lose the entry that marks the repair's log position.

@@ -90,7 +90,8 @@ async fn the_log_may_be_empty_after_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_becomes_the_voter_if_it_has_data() {
-    let (mut cluster, id) = (TestCluster::new(1), NodeId(2));
+    let mut cluster = TestCluster::new(1);
+    let id = NodeId(2);
     write(cluster.member(SURVIVOR), "before", "1").await;
     cluster.join(id);
     cluster.kill(id);
@@ -119,7 +120,8 @@ async fn a_learner_becomes_the_voter_if_it_has_data() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_recovery_of_a_learner_still_forks_as_a_learner() {
-    let (mut cluster, id) = (TestCluster::new(1), NodeId(2));
+    let mut cluster = TestCluster::new(1);
+    let id = NodeId(2);
     until(cluster.member(SURVIVOR), "the timeline", |state| state.timeline().id.is_some()).await;
     until_idle(cluster.member(SURVIVOR)).await;
     let learner = Member { is_learner: true, ..member(id) };

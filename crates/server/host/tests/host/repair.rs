@@ -41,7 +41,9 @@ async fn the_log_is_not_trimmed_during_a_repair() {
         COPY_STARTED.notified().await;
         // Write several times as many entries, and wait for several times as many syncs, as it
         // takes to trim the log.
-        let (mut count, mut syncs, mut before) = (0, 0, 0);
+        let mut count = 0;
+        let mut syncs = 0;
+        let mut before = 0;
         while count < 300 || syncs < 10 {
             count += 1;
             write(member, "a", &count.to_string()).await;

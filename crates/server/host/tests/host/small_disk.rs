@@ -25,7 +25,8 @@ impl SmallDisk {
 
     /// Returns the disk as a member sees it.
     pub(crate) fn disk(&self) -> DataDisk {
-        let (reserve, used_bytes) = (self.reserve.clone(), Arc::clone(&self.used_bytes));
+        let reserve = self.reserve.clone();
+        let used_bytes = Arc::clone(&self.used_bytes);
         let measure = move || {
             let reserved = fs::metadata(&reserve).map_or(0, |file| file.len());
             let used = reserved + used_bytes.load(Ordering::Relaxed);

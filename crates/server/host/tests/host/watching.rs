@@ -166,7 +166,8 @@ async fn watchers_catch_up_while_ranges_take_all_threads() {
     let mut releases = Vec::new();
     for _ in 0..member.config().reads_max {
         let (release, released) = std::sync::mpsc::channel::<()>();
-        let (member, began) = (member.clone(), began.clone());
+        let member = member.clone();
+        let began = began.clone();
         let range = move |_: &_| Ok(began.send(()).is_ok() && released.recv().is_err());
         releases.push((release, tokio::spawn(async move { member.keyspace().read(range).await })));
         within("a range", running.recv()).await.expect("it begins");

@@ -205,9 +205,12 @@ async fn the_log_is_trimmed_after_the_engine_has_synced() {
 async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
     let cluster = TestCluster::with_config(1, |config| {
         config.sync_every = Duration::MAX;
-        (config.trim.step_entries, config.trim.step_bytes) = (u64::MAX, 10_000);
+        config.trim.step_entries = u64::MAX;
+        config.trim.step_bytes = 10_000;
     });
-    let (value, mut before, mut syncs) = ("x".repeat(1_000), 0, 0);
+    let value = "x".repeat(1_000);
+    let mut before = 0;
+    let mut syncs = 0;
     within("syncs", async {
         // The first two syncs are caused by startup and its entries.
         while syncs < 3 {
@@ -224,7 +227,8 @@ async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
 async fn bootstrap_entries_are_synced_despite_a_long_sync_interval() {
     let cluster = TestCluster::with_config(1, |config| {
         config.sync_every = Duration::MAX;
-        (config.trim.step_entries, config.trim.step_bytes) = (u64::MAX, u64::MAX);
+        config.trim.step_entries = u64::MAX;
+        config.trim.step_bytes = u64::MAX;
     });
     // This read completes only after the bootstrap entries are applied.
     assert_eq!(read(cluster.member(ONE), "key").await, None);
@@ -233,7 +237,8 @@ async fn bootstrap_entries_are_synced_despite_a_long_sync_interval() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_cluster_defers_engine_syncs_but_a_single_voter_does_not() {
-    let (alone, (quiet, leader)) = (TestCluster::new(1), TestCluster::with_leader(3).await);
+    let alone = TestCluster::new(1);
+    let (quiet, leader) = TestCluster::with_leader(3).await;
     let synced =
         |cluster: &TestCluster, id| (cluster.slots[&id].engine.unsynced() == 0).then_some(());
     within("a write that stays unsynced during five syncs of the only voter", async {

@@ -98,7 +98,10 @@ pub(super) fn put_string(output: &mut Vec<u8>, text: impl ExactSizeIterator<Item
 fn huffman_decode(bytes: &[u8]) -> Option<Vec<u8>> {
     // The shortest code has five bits.
     let mut text = Vec::with_capacity(bytes.len() * 8 / 5);
-    let (mut bits, mut code, mut first_code, mut shorter_codes) = (0, 0, 0, 0);
+    let mut bits = 0;
+    let mut code = 0;
+    let mut first_code = 0;
+    let mut shorter_codes = 0;
     for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| byte >> shift & 1)) {
         bits += 1;
         code = code << 1 | u32::from(bit);
@@ -110,7 +113,10 @@ fn huffman_decode(bytes: &[u8]) -> Option<Vec<u8>> {
                 return None;
             }
             text.push(SYMBOLS.get(symbol as usize).copied().unwrap_or(PLACEHOLDER));
-            (bits, code, first_code, shorter_codes) = (0, 0, 0, 0);
+            bits = 0;
+            code = 0;
+            first_code = 0;
+            shorter_codes = 0;
         } else {
             first_code += codes;
             shorter_codes += codes;

@@ -60,19 +60,22 @@ impl FrameTracker {
                 self.bytes = self.bytes.saturating_add(bytes.len());
                 return;
             }
-            (self.preface_bytes, bytes) = (self.preface_bytes + size, &bytes[size..]);
+            self.preface_bytes += size;
+            bytes = &bytes[size..];
         }
         while !bytes.is_empty() {
             if self.frame_bytes < FRAME_HEADER_BYTES {
                 let size = bytes.len().min(FRAME_HEADER_BYTES - self.frame_bytes);
                 self.frame_header[self.frame_bytes..][..size].copy_from_slice(&bytes[..size]);
-                (self.frame_bytes, bytes) = (self.frame_bytes + size, &bytes[size..]);
+                self.frame_bytes += size;
+                bytes = &bytes[size..];
             }
             // If the frame header is incomplete, `bytes` is empty, so a stale length has no effect.
             let [high, middle, low, ..] = self.frame_header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
             let size = bytes.len().min(FRAME_HEADER_BYTES + length - self.frame_bytes);
-            (self.frame_bytes, bytes) = (self.frame_bytes + size, &bytes[size..]);
+            self.frame_bytes += size;
+            bytes = &bytes[size..];
             if self.frame_bytes == FRAME_HEADER_BYTES + length {
                 self.frame_bytes = 0;
                 self.count_frame(length);
@@ -94,7 +97,8 @@ impl FrameTracker {
                 if stream <= self.latest_stream {
                     self.overhead = self.overhead.saturating_add(self.unfinished_header_bytes());
                 }
-                (self.block_bytes, self.latest_stream) = (0, self.latest_stream.max(stream));
+                self.block_bytes = 0;
+                self.latest_stream = self.latest_stream.max(stream);
             }
         }
     }

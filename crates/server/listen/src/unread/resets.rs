@@ -39,7 +39,8 @@ impl ResetStreams {
         let elapsed = now - self.period_start;
         if elapsed >= RETENTION {
             let previous = if elapsed < 2 * RETENTION { self.counts.1 } else { 0 };
-            (self.period_start, self.counts) = (now, (previous, 0));
+            self.period_start = now;
+            self.counts = (previous, 0);
         }
         self.counts.1 += 1;
         self.peak = self.peak.max(self.counts.0 + self.counts.1).min(self.retained_max);
@@ -56,7 +57,8 @@ mod tests {
 
     #[test]
     fn a_burst_of_resets_counts_up_to_the_limit_but_a_trickle_does_not_add_up() {
-        let (mut resets, start) = (ResetStreams::new(Some(100)), Instant::now());
+        let mut resets = ResetStreams::new(Some(100));
+        let start = Instant::now();
         (0..1_000).for_each(|period| resets.record(start + period * RETENTION));
         assert_eq!(resets.bytes(), 2 * STREAM_BYTES);
         (0..1_000).for_each(|_| resets.record(start + 1_000 * RETENTION));

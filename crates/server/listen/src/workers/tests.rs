@@ -21,15 +21,18 @@ async fn thread_of(assignment: &ThreadAssignment) -> ThreadId {
 async fn a_connection_goes_to_the_least_loaded_thread() {
     let workers = workers(2);
     let assign = || workers.assign().expect("a thread starts");
-    let (one, other) = (assign(), assign());
-    let (first, second) = (thread_of(&one).await, thread_of(&other).await);
+    let one = assign();
+    let other = assign();
+    let first = thread_of(&one).await;
+    let second = thread_of(&other).await;
     assert_ne!(first, second);
     assert_ne!(first, thread::current().id());
     drop(other);
     let other = assign();
     assert_eq!(thread_of(&other).await, second, "the second thread had no connection");
     drop(one);
-    let (one, third) = (assign(), assign());
+    let one = assign();
+    let third = assign();
     assert_eq!(thread_of(&one).await, first);
     drop(one);
     let one = assign();

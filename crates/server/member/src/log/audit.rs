@@ -68,7 +68,8 @@ impl AuditWriter {
         for (name, state) in config.outputs.iter().zip(&writer.outputs) {
             let output = AuditOutput::open(name, config.rotation.as_ref())
                 .map_err(|why| LogOutputError::Audit { error: Box::new(why) })?;
-            let (writer_state, reporter_state) = (Arc::clone(state), Arc::clone(state));
+            let writer_state = Arc::clone(state);
+            let reporter_state = Arc::clone(state);
             let thread_builder = |name: &str| thread::Builder::new().name(name.to_owned());
             thread_builder("audit-log")
                 .spawn(move || writer_state.run_writer(output))
@@ -98,7 +99,9 @@ impl Drop for AuditWriter {
 
 impl AuditOutputState {
     fn run_writer(&self, mut output: AuditOutput) {
-        let (mut lines, mut recorded_drops, mut is_final_batch) = (Arc::new(Vec::new()), 0, false);
+        let mut lines = Arc::new(Vec::new());
+        let mut recorded_drops = 0;
+        let mut is_final_batch = false;
         while !is_final_batch {
             thread::sleep(BATCH_DELAY);
             is_final_batch = self.is_stopping.load(Ordering::Acquire);

@@ -34,7 +34,8 @@ impl SystemdJournal {
     pub(super) fn open(path: &Path) -> Result<Self, LogOutputError> {
         let connected = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
         let socket = connected.and_then(|()| UnixDatagram::unbound()).map_err(|error| {
-            let (path, error) = (path.display(), go::os_error_message(&error));
+            let path = path.display();
+            let error = go::os_error_message(&error);
             LogOutputError::Journal { path: path.to_string(), error }
         })?;
         Ok(Self { socket, path: path.to_owned(), identifier: identifier() })

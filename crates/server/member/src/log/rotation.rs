@@ -54,7 +54,8 @@ impl RotatingFile {
         })?;
         // An earlier run may have exited before it compressed its rotated files.
         wake.send(()).expect("the cleanup thread is running");
-        let (bytes_max, is_local_time) = (config.bytes_max, config.is_local_time);
+        let bytes_max = config.bytes_max;
+        let is_local_time = config.is_local_time;
         Ok(Self { path: path.to_owned(), file, bytes, bytes_max, is_local_time, wake })
     }
 
@@ -190,7 +191,8 @@ impl RotatedFiles {
         let oldest = oldest.map(|oldest| oldest.to_zoned_datetime(TimeZone::UTC).datetime());
         // After an interrupted compression, a file exists both compressed and uncompressed. Count
         // it once.
-        let (mut count, mut previous) = (0, None);
+        let mut count = 0;
+        let mut previous = None;
         for (time, name) in files {
             if previous.replace(time) != Some(time) {
                 count += 1;

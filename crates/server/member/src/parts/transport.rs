@@ -146,7 +146,8 @@ mod grpc {
             let TransportSite { options, tls, revocations, runtime, .. } = site;
             let mut router = Router::new();
             let start_grpc = |sink| -> Arc<dyn Transport> {
-                let (options, runtime) = (options.clone(), runtime.clone());
+                let options = options.clone();
+                let runtime = runtime.clone();
                 let grpc =
                     Grpc::with_revocations(options, &tls, runtime, sink, revocations.as_ref());
                 router = grpc.router();
@@ -154,7 +155,8 @@ mod grpc {
             };
             #[cfg(feature = "transport-etcd")]
             let transport = {
-                let (options, runtime) = (options.clone(), runtime.clone());
+                let options = options.clone();
+                let runtime = runtime.clone();
                 let mixed =
                     transport_etcd::MixedTransport::new(options, &tls, runtime, sink, start_grpc);
                 router = router.merge(mixed.router());
@@ -210,7 +212,8 @@ mod quic {
             tls: &'a tls::Settings,
         ) -> OpeningTunnel<'a> {
             Box::pin(async move {
-                let (host, port) = (url.host(), url.port());
+                let host = url.host();
+                let port = url.port();
                 let tunnel = transport_quic::open_tunnel(local_address, tls, host, port).await?;
                 Ok(Box::new(tunnel) as Box<dyn Tunnel>)
             })

@@ -32,16 +32,18 @@ pub(super) fn build_api(
     diagnostics: &MemberDiagnostics,
     (stopping, wait_reason): (watch::Receiver<bool>, watch::Receiver<Option<String>>),
 ) -> (Api, ClientPort) {
-    let (config, limits) = (&ctx.config, api_options(ctx));
-    let (gates, release) = (config.feature_gate_states().into_iter(), ctx.release);
+    let config = &ctx.config;
+    let limits = api_options(ctx);
+    let gates = config.feature_gate_states().into_iter();
+    let release = ctx.release;
     let features = gates.map(|(name, stage, is_on)| FeatureGate { name, stage, is_on }).collect();
     let build_info = BuildInfo { features, runtime: GO_VERSION, release };
     let mut member_info = host::Introduction::default();
     member_info.release = release.to_owned();
     member_info.is_replica = config.cluster.learner_serves;
     // Advertise this member's autopilot settings to its peers.
-    let (autopilot, settings) =
-        (member_info.steering.insert(Default::default()), &config.autopilot);
+    let autopilot = member_info.steering.insert(Default::default());
+    let settings = &config.autopilot;
     autopilot.replace_after = settings.is_on.then_some(settings.replace_after);
     autopilot.priority = settings.leader_priority;
     autopilot.saves_backups = settings.backups.is_some();
@@ -80,7 +82,8 @@ pub(super) fn build_api(
     options.hooks = api.hooks();
     let http = &config.clients.http;
     let access = access_policy(config);
-    let (has_gateway, has_v2) = (http.enable_grpc_gateway, config.clients.enable_v2);
+    let has_gateway = http.enable_grpc_gateway;
+    let has_v2 = config.clients.enable_v2;
     let console = config.clients.enable_console.then(|| ConsoleSettings {
         name: config.name.clone(),
         requires_client_certs: (config.clients.tls.asks_clients

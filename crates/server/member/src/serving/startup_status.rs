@@ -35,10 +35,12 @@ pub(super) struct StartupStatus {
 impl StartupStatus {
     pub(super) fn new(peer_urls: Vec<String>) -> Self {
         let channel = || watch::Sender::new(Some(WaitReason::OpeningData.to_string()));
-        let (client_wait_reason, remedy, mut logging) =
-            (channel(), watch::Sender::new(None), JoinSet::new());
+        let client_wait_reason = channel();
+        let remedy = watch::Sender::new(None);
+        let mut logging = JoinSet::new();
         logging.spawn(log_until_joined(client_wait_reason.subscribe(), remedy.subscribe()));
-        let (started_at, metrics_wait_reason) = (Instant::now(), channel());
+        let started_at = Instant::now();
+        let metrics_wait_reason = channel();
         Self {
             peer_urls,
             started_at,

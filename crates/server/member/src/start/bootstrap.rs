@@ -21,7 +21,8 @@ const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Checks the flags, and returns the cluster that they would bootstrap. Members with the same flags
 /// compute the same cluster. Error messages match etcd's.
 pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, Error> {
-    let (cluster, name) = (&config.cluster.initial_members, &config.name);
+    let cluster = &config.cluster.initial_members;
+    let name = &config.name;
     let not_listed_error =
         || format!("couldn't find local name {name:?} in the initial cluster configuration");
     let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(not_listed_error()))?;
@@ -146,7 +147,8 @@ fn format_like_etcd(membership: &Membership) -> String {
     };
     let members: Vec<String> = membership.members.iter().map(member).collect();
     // A peer's member list does not include the removed members.
-    let (cluster, members) = (membership.cluster, members.join(" "));
+    let cluster = membership.cluster;
+    let members = members.join(" ");
     format!("{{ClusterID:{cluster} Members:[{members}] RemovedMemberIDs:[]}}")
 }
 
@@ -162,7 +164,8 @@ fn check_duplicates(cluster: &BTreeMap<String, Urls>) -> Result<(), ClusterFlagM
 /// Checks that `--initial-cluster` and `--initial-advertise-peer-urls` have the same URLs for this
 /// member.
 async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterFlagMismatch> {
-    let (advertised, listed_urls) = (config.peers.advertise_urls.to_strings(), listed.to_strings());
+    let advertised = config.peers.advertise_urls.to_strings();
+    let listed_urls = listed.to_strings();
     let Err(cause) = check_same_addresses(&advertised, &listed_urls).await else { return Ok(()) };
     let missing = |from: &[String], all: &[String]| {
         all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
@@ -211,7 +214,8 @@ async fn check_same_addresses(left: &[String], right: &[String]) -> Result<(), U
     if left == right {
         return Ok(());
     }
-    let (left, right) = (Urls::parse(left)?, Urls::parse(right)?);
+    let left = Urls::parse(left)?;
+    let right = Urls::parse(right)?;
     let both = async { (resolve_all(&left).await, resolve_all(&right).await) };
     let (left, right) =
         time::timeout(RESOLVE_TIMEOUT, both).await.map_err(|_| UrlMismatch::ResolveTimeout)?;

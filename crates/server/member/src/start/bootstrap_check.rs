@@ -29,8 +29,8 @@ pub(super) async fn run(mut check: BootstrapCheck, ctx: Arc<MemberContext>, hand
                 drop(lost.expect("the handle keeps the channel open"));
             }
             Effect::FetchMembers(members) => {
-                let (dialer, timeline) =
-                    (ctx.dialer(), handle.cluster().peek(|it| Arc::clone(it.timeline())));
+                let dialer = ctx.dialer();
+                let timeline = handle.cluster().peek(|it| Arc::clone(it.timeline()));
                 let lists = join_all(
                     members
                         .iter()

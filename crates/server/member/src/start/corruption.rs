@@ -33,7 +33,8 @@ pub(crate) async fn check(handle: &MemberHandle) -> Result<(), Error> {
     };
     let local = handle.keyspace().hash(local_id, Revision(0)).await.map_err(fetch_error)?;
     let members = Arc::clone(&handle.cluster().published().members);
-    let (mut has_mismatch, mut agreeing) = (false, vec![local_id]);
+    let mut has_mismatch = false;
+    let mut agreeing = vec![local_id];
     for id in members.current.keys().copied().filter(|id| *id != local_id) {
         match handle.keyspace().hash(id, local.revision).await {
             Ok(remote) if remote.hash == local.hash => agreeing.push(id),
@@ -68,7 +69,9 @@ pub(crate) async fn check(handle: &MemberHandle) -> Result<(), Error> {
 /// etcd's rules, such a hash covers different key versions than the hash of a member that has not
 /// compacted yet.
 async fn is_empty_compaction_hash(handle: &MemberHandle, local: &KeyspaceHash, id: NodeId) -> bool {
-    let (key, range_end, revision) = ("\0".into(), "\0".into(), local.revision.0);
+    let key = "\0".into();
+    let range_end = "\0".into();
+    let revision = local.revision.0;
     let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
     let counted = handle.keyspace().read(move |state| read::range(state, &all)).await;
     if !matches!(counted, Ok(Ok(found)) if found.count == 0) {

@@ -51,9 +51,10 @@ pub(super) struct EarlyPeerPort {
 
 impl EarlyPeerPort {
     pub(super) fn new(sockets: BoundSockets, config: &Config) -> Self {
-        let (urls, sharing) = (config.peers.listen_urls.clone(), port_sharing(config));
-        let (status, stop) =
-            (watch::Sender::new(ConversionStatus::Starting), watch::Sender::new(false));
+        let urls = config.peers.listen_urls.clone();
+        let sharing = port_sharing(config);
+        let status = watch::Sender::new(ConversionStatus::Starting);
+        let stop = watch::Sender::new(false);
         let presence = watch::Sender::new(MachinePresence::Occupied("has data of etcd".into()));
         let presence_route = presence::startup_routes(config, presence.subscribe());
         let machine_dir = config.autopilot.machine_dir.as_ref();
@@ -106,7 +107,8 @@ impl EarlyPeerPort {
         });
         let (routes, options) =
             peer_routes(router, self.enrollment_routes.clone(), acceptor.cloned());
-        let (workers, stop) = (ConnectionThreads::per_core(), self.stop.subscribe());
+        let workers = ConnectionThreads::per_core();
+        let stop = self.stop.subscribe();
         let serving =
             sockets.listen()?.serve_routers(routes, workers, options, stop, Duration::ZERO);
         self.serving.spawn(serving);

@@ -14,7 +14,8 @@ use crate::context::MemberContext;
 use crate::failure::MemberFailure;
 
 pub(super) fn from_refusal(refusal: StartRefusal, ctx: &MemberContext) -> Error {
-    let (log, engine) = (ctx.data.log.display(), ctx.data.engine.display());
+    let log = ctx.data.log.display();
+    let engine = ctx.data.engine.display();
     let salvage = ctx.salvage_hint();
     match refusal {
         StartRefusal::DirectoryVanished => {
@@ -96,7 +97,8 @@ let leftover = leftover_marker_hint(&marker_path);
 /// salvage what is still readable.
 pub(super) fn from_failure(failure: MemberFailure, ctx: &MemberContext) -> Error {
     if let MemberFailure::Stopped(StopReason::LogAndEngineMismatch(detail)) = &failure {
-        let (log, engine) = (ctx.data.log.display(), ctx.data.engine.display());
+        let log = ctx.data.log.display();
+        let engine = ctx.data.engine.display();
         return Error::DataDir(format!(
             "the raft log in {log} does not match the data in {engine}: {detail}; if you have \
              copied one data directory over another, files of both are left, such as `redo`: move \

@@ -31,8 +31,8 @@ pub(super) struct InPlaceConversion {
 impl InPlaceConversion {
     pub(super) fn start(ctx: &MemberContext) -> Result<Self, Error> {
         let settings = ctx.etcd_conversion().expect("a member with a journal never converts");
-        let ((members_tx, members_rx), (decision_tx, decision_rx)) =
-            (oneshot::channel(), oneshot::channel());
+        let (members_tx, members_rx) = oneshot::channel();
+        let (decision_tx, decision_rx) = oneshot::channel();
         let result = run_detached("convert", move || {
             let mut on_progress = throttled(|progress| {
                 info!("progress" = %progress, "converting the data directory of etcd");

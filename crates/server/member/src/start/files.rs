@@ -57,7 +57,8 @@ impl StartupStorage {
         let (copy, _) = self
             .local_copy
             .insert((JournalMemberData::open(&ctx.data, || ctx.open_engine())?, space));
-        let (cluster, has_state) = (copy.cluster(), copy.has_state());
+        let cluster = copy.cluster();
+        let has_state = copy.has_state();
         Ok(Event::LocalCopyOpened { cluster, has_state, is_replaced: copy.was_replaced() })
     }
 

@@ -34,7 +34,8 @@ pub(super) async fn ask_source_cluster(ctx: &MemberContext, urls: Vec<String>) -
     let ask = async |url: String| {
         let report = peer_client::fetch_timeline(&url, dialer).await?;
         let membership = peer_client::fetch_membership(&[url.parse().ok()?], dialer).await?;
-        let (timeline, has_leader) = (report.timeline, report.has_leader);
+        let timeline = report.timeline;
+        let has_leader = report.has_leader;
         Some(SourceResponse { url, timeline, has_leader, members: membership.members })
     };
     let responses = join_all(urls.into_iter().map(|url| timeout(RESPONSE_TIMEOUT, ask(url)))).await;

@@ -94,7 +94,8 @@ async fn check_etcdd_only(ctx: &MemberContext, identity: Identity) -> Result<(),
     let Some(mixed) = others.iter().find(|other| other.is_in_mixed_cluster()) else {
         return Ok(());
     };
-    let (engine, name) = (ctx.data.engine.display(), &mixed.member.name);
+    let engine = ctx.data.engine.display();
+    let name = &mixed.member.name;
     Err(Error::DataDir(format!(
         "cannot repair {engine}: member {name} {}; {MIXED_CLUSTER_REMEDY}",
         mixed.outcome

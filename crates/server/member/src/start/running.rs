@@ -137,7 +137,8 @@ impl RunningMember {
 
     /// Waits briefly for the member to join its cluster, and reports its current state.
     pub(super) async fn await_joining(&mut self) -> Result<Event, MemberFailure> {
-        let (handle, slot) = (&self.handle, &mut self.pending.get_mut().joining);
+        let handle = &self.handle;
+        let slot = &mut self.pending.get_mut().joining;
         let joining = slot.get_or_insert_with(|| wait_until_joined(handle.clone()).boxed());
         let has_joined = match timeout(OBSERVE_INTERVAL, joining).await {
             Ok(Ok(())) => slot.take().is_some(),

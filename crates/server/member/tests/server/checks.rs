@@ -19,7 +19,8 @@ async fn status(url: &str, path: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn health_and_metrics_are_served_at_the_metrics_urls() {
-    let (node, metrics) = (TestNode::new("one"), TestNode::new("none"));
+    let node = TestNode::new("one");
+    let metrics = TestNode::new("none");
     let flag = format!("--listen-metrics-urls={}", metrics.client_url);
     let member = start(node.solo_config(&[&flag])).await;
     for path in ["/health", "/livez", "/readyz", "/readyz/linearizable_read"] {

@@ -34,8 +34,8 @@ async fn write_sample_data(node: &TestNode) {
     LeaseClient::new(channel).lease_grant(grant).await.expect("it is granted");
     let mut revision = 0;
     for nth in 0..KEYS {
-        let (key, lease) =
-            (format!("k{:03}", nth % 200).into(), if nth + 3 < KEYS { 0 } else { LEASE });
+        let key = format!("k{:03}", nth % 200).into();
+        let lease = if nth + 3 < KEYS { 0 } else { LEASE };
         let value = vec![b'v'; nth * 7].into();
         let request = PutRequest { key, value, lease, ..PutRequest::default() };
         let response = kv.put(request).await.expect("it is written").into_inner();
@@ -136,7 +136,8 @@ fn durable_names<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_engine_and_log_converts_to_every_other() {
     let parts = Parts::compiled_in();
-    let (logs, engines) = (durable_names(parts.logs.names()), durable_names(parts.engines.names()));
+    let logs = durable_names(parts.logs.names());
+    let engines = durable_names(parts.engines.names());
     let mut round = 0;
     for (nth, engine) in engines.iter().enumerate() {
         let log = &logs[nth % logs.len()];

@@ -35,8 +35,8 @@ async fn an_embedded_client_needs_a_token_like_any_other() {
 
     // Compactions are authorized only by the API layer's per-RPC checks, not by the state machine,
     // so test them separately.
-    let (mut caller, compaction) =
-        (Caller::default(), CompactionRequest { revision: 2, physical: false });
+    let mut caller = Caller::default();
+    let compaction = CompactionRequest { revision: 2, physical: false };
     let error = services.kv.compact(&caller, compaction).await.expect_err("it has no token");
     assert_eq!(Reason::of(error.message()), Reason::UserEmpty);
     let login = AuthenticateRequest { name: "root".into(), password: "secret".into() };

@@ -33,7 +33,8 @@ async fn start(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_member_has_its_keys_and_a_new_id_even_after_a_wipe() {
-    let (node, journal) = (TestNode::new("one"), Arc::default());
+    let node = TestNode::new("one");
+    let journal = Arc::default();
     let member = start(&node, &journal, &[]).await.expect("it creates the cluster");
     let first = member.host().identity();
     put(&node, "a", "1").await;
@@ -52,7 +53,8 @@ async fn a_restarted_member_has_its_keys_and_a_new_id_even_after_a_wipe() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_data_does_not_create_its_cluster_again() {
-    let (node, empty) = (TestNode::new("one"), Arc::default());
+    let node = TestNode::new("one");
+    let empty = Arc::default();
     let failure = start(&node, &empty, &["--initial-cluster-state=existing"]).await.err();
     assert!(failure.is_some_and(|error| error.to_string().contains("does not create it")));
     stop(start(&node, &Arc::default(), &[]).await.expect("it creates the cluster")).await;
@@ -63,7 +65,8 @@ async fn a_member_with_data_does_not_create_its_cluster_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_after_a_reload_from_the_journal_schedules_no_second_repair() {
     for is_repair in [false, true] {
-        let (node, journal) = (TestNode::new("one"), Arc::<InMemoryJournal>::default());
+        let node = TestNode::new("one");
+        let journal = Arc::<InMemoryJournal>::default();
         stop(start(&node, &journal, &[]).await.expect("it creates the cluster")).await;
         append_malformed_entry(journal.0.clone());
         let repair = node.solo_config(&[]).storage.data_dir.join("member/repair");

@@ -37,7 +37,8 @@ async fn an_incomplete_etcd_data_directory_is_not_modified() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_first_start_creates_no_files() {
-    let (node, other) = (TestNode::new("one"), TestNode::new("two"));
+    let node = TestNode::new("one");
+    let other = TestNode::new("two");
     let unlisted = node.config(&other.initial_cluster_entry(), &[]);
     let both = format!("{},{}", node.initial_cluster_entry(), other.initial_cluster_entry());
     let joining = node.config(&both, &["--initial-cluster-state=existing"]);

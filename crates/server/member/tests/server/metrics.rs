@@ -189,7 +189,8 @@ async fn add_and_promote_learner(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_etcd_metric_is_exported() {
-    let (node, learner) = (TestNode::new("one"), TestNode::new("two"));
+    let node = TestNode::new("one");
+    let learner = TestNode::new("two");
     let flags = ["--metrics=extensive", "--snapshot-count=10", "--snapshot-catchup-entries=1"];
     let member = start(node.solo_config(&flags)).await;
     let channel = node.connect().await;
@@ -235,8 +236,12 @@ async fn every_etcd_metric_is_exported() {
 fn find_mismatch(line: &str, scrapes: &[BTreeMap<String, MetricFamily>]) -> Option<String> {
     let mut words = line.splitn(6, ' ');
     let mut word = || words.next().expect("a line has six parts");
-    let (mark, name, kind, labels, buckets, help) =
-        (word(), word(), word(), word(), word(), word());
+    let mark = word();
+    let name = word();
+    let kind = word();
+    let labels = word();
+    let buckets = word();
+    let help = word();
     let found: Vec<&MetricFamily> =
         scrapes.iter().filter_map(|exposition| exposition.get(name)).collect();
     let Some(family) = found.first() else {

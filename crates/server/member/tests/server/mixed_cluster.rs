@@ -15,7 +15,8 @@ async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
     let etcd = TestNode::new("etcd");
     let address = etcd.peer_url.strip_prefix("http://").expect("the URL uses plain HTTP");
     let listener = TcpListener::bind(address).await.expect("the port is free");
-    let (etcd_url, member_url) = (&etcd.peer_url, &node.peer_url);
+    let etcd_url = &etcd.peer_url;
+    let member_url = &node.peer_url;
     let members =
         format!(r#"[{{"id":1,"peerURLs":["{etcd_url}"]}},{{"id":2,"peerURLs":["{member_url}"]}}]"#);
     let version = format!(r#"{{"etcdserver":"3.{minor}.9","etcdcluster":"3.{minor}.0"}}"#);
@@ -35,7 +36,8 @@ async fn serve_connection(
     endpoints: [(&'static str, String); 3],
 ) -> std::io::Result<()> {
     let (reader, mut writer) = stream.into_split();
-    let (mut lines, mut path) = (BufReader::new(reader).lines(), String::new());
+    let mut lines = BufReader::new(reader).lines();
+    let mut path = String::new();
     while let Some(line) = lines.next_line().await? {
         if let Some(rest) = line.strip_prefix("GET ") {
             path = rest.split(' ').next().unwrap_or_default().to_owned();

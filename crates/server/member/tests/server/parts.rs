@@ -157,7 +157,8 @@ async fn a_data_directory_opens_only_with_the_components_that_wrote_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn solo_consensus_rejects_additional_members() {
-    let (node, other) = (TestNode::new("one"), TestNode::new("two"));
+    let node = TestNode::new("one");
+    let other = TestNode::new("two");
     let solo = ["--consensus=solo"];
     let both = format!("{},{}", node.initial_cluster_entry(), other.initial_cluster_entry());
     assert_eq!(

@@ -24,8 +24,8 @@ fn config_error(peer_url: &str, extra_flags: &[&str]) -> String {
 /// The test does not pass `--peer-transport`, because the transport is inferred from the peer URLs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_joins_and_restarts_over_quic() {
-    let (first, second) =
-        (TestNode::with_transport("a", "quic"), TestNode::with_transport("b", "quic"));
+    let first = TestNode::with_transport("a", "quic");
+    let second = TestNode::with_transport("b", "quic");
     let first_member = start(first.solo_config(&[])).await;
     put(&first, "a", "1").await;
     let error = add_voter(&first, "http://127.0.0.1:1").await;

@@ -10,7 +10,8 @@ use crate::test_node::{TestNode, get, initial_cluster, put, start_together, stop
 /// time. This test kills a leader of each kind, and restarts it with the other implementation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_raft_and_raftrs_members_loses_no_write_on_leader_failure() {
-    let [raft, raftrs] = ["--consensus=raft", "--consensus=raftrs"];
+    let raft = "--consensus=raft";
+    let raftrs = "--consensus=raftrs";
     let nodes = ["a", "b", "c"].map(TestNode::new);
     let mut choices = [raft, raftrs, raft];
     let configs = [0, 1, 2].map(|nth| nodes[nth].config(&initial_cluster(&nodes), &[choices[nth]]));

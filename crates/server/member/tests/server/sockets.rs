@@ -11,7 +11,8 @@ fn with_unix_peer_url(name: &str) -> TestNode {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_can_connect_over_unix_sockets() {
-    let (first, second) = (with_unix_peer_url("a"), with_unix_peer_url("b"));
+    let first = with_unix_peer_url("a");
+    let second = with_unix_peer_url("b");
     let first_member = start(first.solo_config(&[])).await;
     add_voter(&first, &second.peer_url).await.expect("it is added");
     // The new member fetches the member list from the first one over that socket.
@@ -28,7 +29,8 @@ async fn peers_can_connect_over_unix_sockets() {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_members_can_share_a_port() {
     const SHARED: &[&str] = &["--socket-reuse-port", "--socket-reuse-address"];
-    let (first, mut second) = (TestNode::new("a"), TestNode::new("a"));
+    let first = TestNode::new("a");
+    let mut second = TestNode::new("a");
     second.client_url.clone_from(&first.client_url);
     second.peer_url.clone_from(&first.peer_url);
     let member = start(first.solo_config(SHARED)).await;

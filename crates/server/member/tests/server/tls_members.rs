@@ -72,7 +72,8 @@ async fn certificates_and_their_ca_are_rotated_while_members_run() {
     let pki = TestPki::new();
     let nodes = ["a", "b", "c"].map(|name| TestNode::with_tls(name, pki.client()));
     let cluster = initial_cluster(&nodes);
-    let (old_ca, new_ca) = (Authority::new("the former"), Authority::new("the next"));
+    let old_ca = Authority::new("the former");
+    let new_ca = Authority::new("the next");
     pki.trust(&[&old_ca]);
     pki.issue_all(&old_ca, &nodes);
     let starting = nodes.iter().map(|node| start(pki.config(node, &cluster, &[])));

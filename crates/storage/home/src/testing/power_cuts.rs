@@ -113,7 +113,8 @@ fn key(seed: u64) -> Bytes {
 
 /// Applies the batch with this number to an engine and to its model.
 fn write(engine: &dyn Backend, state: &mut ModelState, number: u64) {
-    let (mut batch, first) = (Batch::new(), 5 * number);
+    let mut batch = Batch::new();
+    let first = 5 * number;
     batch.delete(TABLE, key(first));
     state.remove(&key(first));
     for (key, value) in (first + 1..first + 5).map(|seed| (key(seed), incompressible_value(seed))) {
@@ -124,7 +125,8 @@ fn write(engine: &dyn Backend, state: &mut ModelState, number: u64) {
 }
 
 fn read(engine: &dyn Backend) -> ModelState {
-    let (mut engine_state, all) = (ModelState::new(), (Bound::Unbounded, Bound::Unbounded));
+    let mut engine_state = ModelState::new();
+    let all = (Bound::Unbounded, Bound::Unbounded);
     let mut insert_record = |key: &[u8], value: &[u8]| {
         engine_state.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         Step::Next

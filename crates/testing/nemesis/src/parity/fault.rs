@@ -40,7 +40,8 @@ pub(super) enum ParityFault {
 impl ParityFault {
     /// Returns the members, starting with the target of the fault.
     pub(super) fn members_by_target(self, cluster: &mut Cluster) -> Vec<usize> {
-        let (leader, mut members) = (cluster.wait_until_healthy(), cluster.members());
+        let leader = cluster.wait_until_healthy();
+        let mut members = cluster.members();
         members.sort_by_key(|&at| (at == leader) != (self == Self::Drain));
         members
     }

@@ -138,11 +138,13 @@ fn a_mount_ends_when_the_disk_is_dropped_or_its_process_is_killed() {
         panic!("the sync has ended with {:?}", syncing.join());
     }
     let disk = Disk::temporary();
-    let (path, _open) = (disk.path().to_owned(), File::create(disk.path().join("file")).unwrap());
+    let path = disk.path().to_owned();
+    let _open = File::create(disk.path().join("file")).unwrap();
     drop(disk);
     assert!(!is_mounted(&path) && !path.exists());
 
-    let (dir, mut test) = (TempDir::new().unwrap(), Command::new(env::current_exe().unwrap()));
+    let dir = TempDir::new().unwrap();
+    let mut test = Command::new(env::current_exe().unwrap());
     test.args(["a_mount_ends", "--nocapture"]).env(CHILD, dir.path());
     let mut child = Process::spawn(&mut test, None);
     child.wait_for_line("stalled", WAIT_MAX).unwrap();

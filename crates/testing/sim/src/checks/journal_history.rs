@@ -114,7 +114,8 @@ impl JournalHistories {
 
     /// Checks an entry that a member has applied.
     pub(crate) fn check_applied(&mut self, node: NodeId, entry: &Entry) -> Result<(), Violation> {
-        let (before, Entry { index, term, .. }) = (self.applied_by(node), entry);
+        let before = self.applied_by(node);
+        let Entry { index, term, .. } = entry;
         let after = before.extended(entry);
         ensure!(
             self.in_one_history([before, after]),
@@ -158,7 +159,8 @@ mod tests {
     const NODE: NodeId = NodeId(1);
 
     fn entry(index: u64, data: &'static str) -> Entry {
-        let (kind, data) = (EntryKind::Normal, Bytes::from_static(data.as_bytes()));
+        let kind = EntryKind::Normal;
+        let data = Bytes::from_static(data.as_bytes());
         Entry { kind, term: Term(1), index: Index(index), data }
     }
 
@@ -193,7 +195,8 @@ mod tests {
 
     #[test]
     fn an_engine_that_has_lost_the_same_entries_continues_with_the_new_ones() {
-        let (mut histories, next) = (forked(), NodeId(2));
+        let mut histories = forked();
+        let next = NodeId(2);
         histories.record_restart(next, NODE, Index(1));
         histories.check_applied(next, &entry(2, "new")).unwrap();
         histories.check_applied(next, &entry(3, "newer")).unwrap();

@@ -130,7 +130,9 @@ impl<'a> CallHistory<'a> {
     }
 
     fn search(&self, guesses: UnknownCalls) -> Linearizability {
-        let (mut work, mut furthest, mut visited) = (0, 0, Visited::new());
+        let mut work = 0;
+        let mut furthest = 0;
+        let mut visited = Visited::new();
         let mut attempts = vec![Attempt::Next(OrderPrefix {
             returned_count: 0,
             ahead: BTreeSet::new(),

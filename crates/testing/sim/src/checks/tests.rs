@@ -177,7 +177,9 @@ fn leases_that_expire_early_are_detected() {
 #[test]
 fn leases_that_a_new_leader_expires_despite_a_renewal_are_detected() {
     let at = |seconds| Time(Duration::from_secs(seconds));
-    let (first, second, grant) = ((NodeId(1), Term(2)), (NodeId(2), Term(3)), (7, Index(5)));
+    let first = (NodeId(1), Term(2));
+    let second = (NodeId(2), Term(3));
+    let grant = (7, Index(5));
     let mut renewals = LeaseRenewals::default();
     renewals.record_promotion(at(0), first.0, first.1);
     renewals.record_promotion(at(10), second.0, second.1);
@@ -191,7 +193,8 @@ fn leases_that_a_new_leader_expires_despite_a_renewal_are_detected() {
 
 #[test]
 fn checkpoints_that_follow_a_renewal_or_a_later_removal_are_detected() {
-    let (node, mut renewals) = (NodeId(1), LeaseRenewals::default());
+    let node = NodeId(1);
+    let mut renewals = LeaseRenewals::default();
     for (request, leases) in [(1, vec![8]), (2, vec![7]), (3, vec![8]), (4, Vec::new())] {
         renewals.record_checkpoint(node, request, leases);
     }
@@ -257,13 +260,16 @@ fn checks_with_users() -> (Checks, Index) {
     let version = Version { major: 3, minor: 7, patch: 0 };
     let first = CommonVersion { version, level: Level::NEWEST }.command();
     let header = Some(RequestHeader { username: ROOT.into(), ..RequestHeader::default() });
-    let (name, role) = ("eve".into(), "reader".into());
+    let name = "eve".into();
+    let role = "reader".into();
     let auth_user_revoke_role = Some(AuthUserRevokeRoleRequest { name, role });
     let last = Command { header, auth_user_revoke_role, ..Command::default() };
-    let (mut checks, mut index) = (Checks::default(), Index(0));
+    let mut checks = Checks::default();
+    let mut index = Index(0);
     for command in [first].into_iter().chain(auth_setup()).chain([last]) {
         index = index.next();
-        let (kind, data) = (EntryKind::Normal, state::encode(&command));
+        let kind = EntryKind::Normal;
+        let data = state::encode(&command);
         checks.model.apply(&Entry { kind, term: Term(1), index, data });
     }
     (checks, index)

@@ -132,10 +132,12 @@ impl UpkeepChecks {
         (node, copy): (NodeId, &ReceivedCopy),
         state: &Published,
     ) -> Result<(), Violation> {
-        let (result, index) = (self.compare(checks, state), state.applied.index);
+        let result = self.compare(checks, state);
+        let index = state.applied.index;
         ensure!(result == StateMatch::Equal, "a repair gives {node} {result:?} at {index}");
         let confirms = |id: &&NodeId| **id != node && self.digests.contains(&(**id, copy.digest));
-        let (confirming, voters) = (copy.voters.iter().filter(confirms).count(), copy.voters.len());
+        let confirming = copy.voters.iter().filter(confirms).count();
+        let voters = copy.voters.len();
         ensure!(confirming > voters / 2, "{node} is repaired from {confirming} of {voters} voters");
         Ok(())
     }

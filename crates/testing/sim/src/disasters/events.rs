@@ -9,7 +9,8 @@ use super::{DisasterRun, DiskImage, PRODUCTION};
 impl DisasterRun<'_> {
     /// Applies a random event to a machine, and returns a description for the log.
     pub(super) fn inject_event(&mut self, at: usize) -> &'static str {
-        let (host, random) = (&mut self.hosts[at], &mut self.random);
+        let host = &mut self.hosts[at];
+        let random = &mut self.random;
         match random.below(17) {
             0 | 1 => {
                 host.is_partitioned = random.permille(400);
@@ -24,19 +25,22 @@ impl DisasterRun<'_> {
                 "disk saved"
             }
             4 if host.disk_snapshot.is_some() => {
-                (host.process, host.has_force_flag) = (None, false);
+                host.process = None;
+                host.has_force_flag = false;
                 host.disk.clone_from(&host.disk_snapshot);
                 self.tally.count("disaster: rolled back");
                 "disk rolled back"
             }
             5 => {
-                (host.process, host.disk) = (None, None);
+                host.process = None;
+                host.disk = None;
                 "disk lost"
             }
             6 | 7 if at >= PRODUCTION => self.clone_disk(at),
             6 | 7 => {
                 host.has_force_flag = !host.has_force_flag;
-                (host.process, host.is_force_requested) = (None, true);
+                host.process = None;
+                host.is_force_requested = true;
                 if host.has_force_flag { "force flag set" } else { "force flag removed" }
             }
             8 if !self.backups.is_empty() => self.restore(at),
@@ -57,9 +61,12 @@ impl DisasterRun<'_> {
             // The other events rarely leave the force flag set on a member that has other voters
             // again.
             11 if at < PRODUCTION && host.process.is_some() => {
-                (host.process, host.is_partitioned) = (None, true);
-                (host.has_force_flag, host.is_force_requested) = (true, false);
-                let (token, peer_urls) = ("t1".into(), at.to_string());
+                host.process = None;
+                host.is_partitioned = true;
+                host.has_force_flag = true;
+                host.is_force_requested = false;
+                let token = "t1".into();
+                let peer_urls = at.to_string();
                 self.disk_mut(at).force.last_start = LastStart::WithFlag { token, peer_urls };
                 "restarted alone, with a leftover force flag"
             }
@@ -84,7 +91,9 @@ impl DisasterRun<'_> {
     pub(super) fn install(&mut self, machines: impl IntoIterator<Item = usize>, disk: DiskImage) {
         for at in machines {
             let host = &mut self.hosts[at];
-            (host.disk, host.process, host.has_force_flag) = (Some(disk.clone()), None, false);
+            host.disk = Some(disk.clone());
+            host.process = None;
+            host.has_force_flag = false;
         }
     }
 
@@ -94,10 +103,12 @@ impl DisasterRun<'_> {
         else {
             return "nothing to repair";
         };
-        let (entry, leader) = (self.random.next(), self.disk_mut(group[0]));
+        let entry = self.random.next();
+        let leader = self.disk_mut(group[0]);
         leader.log.push(entry);
         leader.ledger.add_corruption(at as u64 + 1, leader.log.len() as u64);
-        (self.disk_mut(at).is_corrupt, self.process_mut(at).run_id) = (false, entry);
+        self.disk_mut(at).is_corrupt = false;
+        self.process_mut(at).run_id = entry;
         self.tally.count("disaster: repaired");
         "repaired"
     }
@@ -113,7 +124,8 @@ impl DisasterRun<'_> {
             return "cloned, without the force flag";
         }
         self.install([at], copy);
-        (self.hosts[at].has_force_flag, self.hosts[at].is_force_requested) = (true, true);
+        self.hosts[at].has_force_flag = true;
+        self.hosts[at].is_force_requested = true;
         self.tally.count("disaster: cloned");
         "cloned, with the force flag"
     }

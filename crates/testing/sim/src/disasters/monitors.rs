@@ -137,7 +137,8 @@ impl DisasterRun<'_> {
             );
             self.tally.count("disaster: fenced");
             let disk = self.disk_mut(at);
-            (disk.must_stay_fenced, disk.fenced_by) = (cause == Some(ForkCause::Forced), pair.1);
+            disk.must_stay_fenced = cause == Some(ForkCause::Forced);
+            disk.fenced_by = pair.1;
         }
         self.disk_mut(at).record = record;
         Ok(())
@@ -154,7 +155,8 @@ impl DisasterRun<'_> {
 
     /// Handles an event and all events that result from it. Returns the machines that were dialed.
     fn handle(&mut self, at: usize, event: Event) -> Result<Vec<usize>, Violation> {
-        let (mut events, mut dialed) = (VecDeque::from([event]), Vec::new());
+        let mut events = VecDeque::from([event]);
+        let mut dialed = Vec::new();
         while let Some(event) = events.pop_front() {
             let now = self.now;
             let Some(process) = &mut self.hosts[at].process else { break };
@@ -233,7 +235,8 @@ impl DisasterRun<'_> {
     /// Returns whether the member has a quorum. If so, the forks of its history that it has dialed
     /// coexist with it.
     fn check_quorum(&mut self, at: usize) -> bool {
-        let (has_quorum, history) = (self.quorum_of(at).is_some(), self.disk(at).history);
+        let has_quorum = self.quorum_of(at).is_some();
+        let history = self.disk(at).history;
         let dialed = self.process_mut(at).last_dialed.iter().flatten();
         let forks = dialed.filter(|other| other.forks.iter().any(|(parent, _)| *parent == history));
         let coexisting = Vec::from_iter(forks.map(|other| other.history).filter(|_| has_quorum));
@@ -263,7 +266,8 @@ impl DisasterRun<'_> {
     /// serve, but with different histories.
     pub(super) fn check_conflicts(&mut self, at: usize) -> Result<(), Violation> {
         for peer in (0..MACHINES).filter(|peer| *peer != at) {
-            let (own, url) = (self.disk(at), peer.to_string());
+            let own = self.disk(at);
+            let url = peer.to_string();
             let Some(report) = self.report_at(at, &url) else { continue };
             let other = self.disk(peer);
             let is_split =

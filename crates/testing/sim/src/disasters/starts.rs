@@ -28,7 +28,8 @@ impl DisasterRun<'_> {
     pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
         let flags = StartFlags { autopilot: self.has_autopilot, ..StartFlags::default() };
         let mut lifecycle = Lifecycle::new(flags);
-        let (had_data, mut event) = (self.hosts[at].disk.is_some(), Event::Done);
+        let had_data = self.hosts[at].disk.is_some();
+        let mut event = Event::Done;
         loop {
             let effect = lifecycle.next(event);
             // Only members with data crash here. An empty member in this model receives all data at
@@ -68,8 +69,9 @@ impl DisasterRun<'_> {
     pub(super) fn view(&self, at: usize) -> MemberView {
         let disk = self.disk(at);
         let member = |id: &usize| {
-            let (name, client_urls, peer_urls) =
-                (String::new(), vec!["client".into()], vec![id.to_string()]);
+            let name = String::new();
+            let client_urls = vec!["client".into()];
+            let peer_urls = vec![id.to_string()];
             (
                 NodeId(*id as u64),
                 Member { id: *id as u64, peer_urls, is_learner: false, name, client_urls },
@@ -105,7 +107,8 @@ impl DisasterRun<'_> {
             disk.record = disk.record.clone().reloaded();
         }
         let flag = ForceFlag { is_one_shot: self.has_autopilot, ..ForceFlag::default() };
-        let (has_data, disk) = (host.disk.is_some(), host.disk.clone().unwrap_or_default());
+        let has_data = host.disk.is_some();
+        let disk = host.disk.clone().unwrap_or_default();
         let initial_peers = (0..PRODUCTION).filter(|peer| at < PRODUCTION && *peer != at);
         RecoveryInputs {
             flag: host.has_force_flag.then_some(flag),
@@ -231,13 +234,16 @@ impl DisasterRun<'_> {
             "machine {at} removes its peers without being asked to"
         );
         self.tally.count("disaster: forced");
-        let (history, disk) = (self.random.next(), self.disk_mut(at));
+        let history = self.random.next();
+        let disk = self.disk_mut(at);
         disk.forks.extend(disk.has_had_leader.then_some((disk.history, ForkCause::Forced)));
         let timeline = disk.timeline.fork(disk.revision(), ForkCause::Forced);
-        (disk.history, disk.timeline) = (history, timeline.or_id(TimelineId(history)));
+        disk.history = history;
+        disk.timeline = timeline.or_id(TimelineId(history));
         disk.removed.extend(std::mem::replace(&mut disk.voters, [at].into()));
         disk.removed.remove(&at);
-        (disk.has_had_leader, disk.cloned_from) = (true, None);
+        disk.has_had_leader = true;
+        disk.cloned_from = None;
         Ok(())
     }
 
@@ -248,7 +254,8 @@ impl DisasterRun<'_> {
             restore_sites: Default::default(),
             force,
         };
-        let (host, voters) = (&self.hosts[at], &self.disk(at).voters);
+        let host = &self.hosts[at];
+        let voters = &self.disk(at).voters;
         let has_one_peer = voters.len() == 2 && voters.contains(&at);
         let process = MemberProcess {
             run_id: self.random.next(),
@@ -263,7 +270,8 @@ impl DisasterRun<'_> {
             monitor: TimelineMonitor::new(config, self.disk(at).record.clone()),
             lifecycle,
         };
-        (self.hosts[at].process, self.hosts[at].is_force_requested) = (Some(process), false);
+        self.hosts[at].process = Some(process);
+        self.hosts[at].is_force_requested = false;
     }
 }
 

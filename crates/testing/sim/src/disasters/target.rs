@@ -55,7 +55,8 @@ impl DisasterRun<'_> {
     }
 
     fn draft_backup(&mut self, at: usize, newest: &Backup) -> Backup {
-        let (disk, now) = (self.disk(at).clone(), self.now);
+        let disk = self.disk(at).clone();
+        let now = self.now;
         let process = self.process_mut(at);
         let waited = process.backup_timer.observe(newest.number, Duration::from_secs(now));
         let provenance = Provenance {
@@ -104,7 +105,8 @@ impl DisasterRun<'_> {
             true => Continuity::Continues,
             false => Continuity::Differs,
         };
-        let (cluster, saved) = (&next.provenance, &newest.provenance);
+        let cluster = &next.provenance;
+        let saved = &newest.provenance;
         let reserved = self.reservations.iter().filter(|(machine, _)| self.runs_on(at, *machine));
         let reserved = Vec::from_iter(reserved.map(|(_, number)| *number));
         let writers = Vec::from_iter(self.backups.iter().map(|backup| &backup.provenance));
@@ -167,8 +169,8 @@ impl DisasterRun<'_> {
         let Some(kept) = self.backups.iter().filter(|it| it.is_full).rfind(covers) else {
             return Ok(());
         };
-        let (expired, age) =
-            (expired_backups(kept.number, self.holds.last().copied()), self.now - kept.true_time);
+        let expired = expired_backups(kept.number, self.holds.last().copied());
+        let age = self.now - kept.true_time;
         for deleted in self.backups.extract_if(.., |it| expired.contains(&it.number)) {
             ensure!(
                 age >= RETENTION_STEPS,

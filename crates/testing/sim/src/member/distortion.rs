@@ -43,7 +43,8 @@ impl Distortion {
             Self::WrongValue if is_put => PutRequest { value, ..command.put? },
             _ => return None,
         };
-        let (header, put) = (command.header, Some(put));
+        let header = command.header;
+        let put = Some(put);
         Some(state::encode(&Command { header, put, ..Command::default() }))
     }
 }

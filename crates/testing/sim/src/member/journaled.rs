@@ -28,7 +28,8 @@ impl Member {
     ) -> Result<(), MemberStop> {
         assert_eq!(self.incarnation, 0, "each start has a new ID");
         let machine = self.open_engine(run.1)?;
-        let (applied, disk) = (machine.0.applied(), memory::Disk::new());
+        let applied = machine.0.applied();
+        let disk = memory::Disk::new();
         let mut log = disk.create(self.identity())?.log;
         log.append(&[], Some(self.durable.hard_state()))?;
         log.install(&applied)?;

@@ -26,7 +26,8 @@ pub(crate) struct PacerState {
 
 impl SimulatedPacer {
     pub(super) fn new(now: Time) -> Self {
-        let (scheduler, cost) = (Scheduler::new(DEFAULT_SLOWDOWN), Duration::ZERO);
+        let scheduler = Scheduler::new(DEFAULT_SLOWDOWN);
+        let cost = Duration::ZERO;
         Self(Mutex::new(PacerState {
             scheduler,
             now,

@@ -77,7 +77,8 @@ impl RecordingConsensus {
                 // only those of the current term.
                 let status = self.machine.status();
                 if status.role == Role::Leader && *term == Some(status.term) {
-                    let (previous, applied) = (previous.index, self.applied_when_idle);
+                    let previous = previous.index;
+                    let applied = self.applied_when_idle;
                     self.actions.record(Action::SendsApplied { previous, applied });
                 }
             }

@@ -142,9 +142,11 @@ impl RunningMember {
         (start, node_start): (consensus::Start, node::StartPositions),
         options: &RunOptions<'_>,
     ) -> Self {
-        let ((id, incarnation), parameters) = (options.name, options.parameters);
+        let (id, incarnation) = options.name;
+        let parameters = options.parameters;
         let mut random = Random::new(options.seed).stream("node", id.0 << 16 | incarnation);
-        let (seed, actions) = (random.next(), ActionLog::default());
+        let seed = random.next();
+        let actions = ActionLog::default();
         let consensus = RecordingConsensus {
             machine: parameters.consensus.create(
                 now,
@@ -171,7 +173,8 @@ impl RunningMember {
             seed,
         };
         let hub = Hub::new(watching, store.revision(), Revision(store.revisions().compacted));
-        let (reader, log) = (opened.log.reader(), opened.log);
+        let reader = opened.log.reader();
+        let log = opened.log;
         let log = RecordingLog { log, actions: actions.clone() };
         let node = Node::new(config, node_start, Box::new(consensus));
         let node = if options.ignores_peers { node.distrusting() } else { node };
@@ -271,9 +274,11 @@ impl RunningMember {
         let queue = self.orderer.0.borrow();
         // A member that is stopping does not report changes to its node any more.
         let Some(orderer) = queue.owner().filter(|_| !queue.is_closed()) else { return };
-        let (known, published) = (orderer.node().conf_state(), self.store.published());
+        let known = orderer.node().conf_state();
+        let published = self.store.published();
         if *known != *published.conf_state {
-            let (index, real) = (published.applied.index, &published.conf_state);
+            let index = published.applied.index;
+            let real = &published.conf_state;
             let message = format!("the node has {known:?}, not {real:?}, after {index}");
             self.actions.record(Action::Violates(Violation(message)));
         }
@@ -511,9 +516,12 @@ impl RunningMember {
         entries: &[Entry],
         applied: &state::AppliedBatch,
     ) -> Result<(), MemberStop> {
-        let (events, completions) = (all_events(applied)?, applied.completions.clone());
-        let (entries, before) = (self.distorter.originals(entries), self.store.revision());
-        let (now, published) = (self.now(), Arc::clone(&applied.published));
+        let events = all_events(applied)?;
+        let completions = applied.completions.clone();
+        let entries = self.distorter.originals(entries);
+        let before = self.store.revision();
+        let now = self.now();
+        let published = Arc::clone(&applied.published);
         let applied = Applied { now, entries, events, before, completions, published };
         self.actions.record(Action::Applied(applied));
         Ok(())
@@ -543,7 +551,8 @@ impl RunningMember {
         if let RenewalOutcome::Renewed { ttl_s } = renewal {
             self.actions.record(Action::Count("lease renewed"));
             self.actions.record(Action::LeaseRenewed { at: self.member_time(), lease, ttl_s });
-            let (now, leads) = (self.now(), self.leader_term());
+            let now = self.now();
+            let leads = self.leader_term();
             if let Some(stalls) = self.stalls.unconfirmed_stalls(now) {
                 return self
                     .push_effect(MemberEffect::ConfirmLeadership { renewal: ticket, stalls });

@@ -64,7 +64,8 @@ impl RunningUpkeep {
     ) -> Result<(), MemberStop> {
         let hashed =
             or_stop(hash_compaction(state, previous))?.expect("the history is still there");
-        let (mut hashes, revision) = (self.compactions.borrow_mut(), state.snapshot.compacted());
+        let mut hashes = self.compactions.borrow_mut();
+        let revision = state.snapshot.compacted();
         hashes.insert(revision, hashed.into());
         if hashes.len() > COMPACTION_HASHES_MAX {
             hashes.pop_first();

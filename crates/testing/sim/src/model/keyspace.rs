@@ -94,7 +94,8 @@ impl Keyspace {
     }
 
     pub(crate) fn delete(&mut self, key: &Bytes) {
-        let (key, mod_revision) = (key.clone(), self.revision + 1);
+        let key = key.clone();
+        let mod_revision = self.revision + 1;
         self.write(KeyValue { key, mod_revision, ..KeyValue::default() });
     }
 

@@ -54,7 +54,8 @@ fn passes_filters(request: &RangeRequest, record: &KeyValue) -> bool {
 }
 
 fn sort(request: &RangeRequest, limit: usize, records: &mut Vec<&KeyValue>) {
-    let (order, target) = (request.sort_order(), request.sort_target());
+    let order = request.sort_order();
+    let target = request.sort_target();
     let filters = [
         request.min_mod_revision,
         request.max_mod_revision,

@@ -32,7 +32,8 @@ struct User {
 
 impl Default for AuthModel {
     fn default() -> Self {
-        let (users, roles) = (BTreeMap::new(), BTreeMap::new());
+        let users = BTreeMap::new();
+        let roles = BTreeMap::new();
         Self { is_enabled: false, revision: 1, users, roles }
     }
 }

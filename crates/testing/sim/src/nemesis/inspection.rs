@@ -38,7 +38,8 @@ impl World {
                 // An alarm for member 0, which blames no specific member, can outlast the
                 // divergence.
                 self.count("alarm disarmed");
-                let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
+                let action = AlarmAction::Deactivate.into();
+                let alarm = AlarmType::Corrupt.into();
                 let alarm = Some(AlarmRequest { action, member_id: 0, alarm });
                 self.propose(by, Command { alarm, ..Command::default() }, None)?;
             }

@@ -98,8 +98,8 @@ fn requests_at_followers_complete_within_350_ms_after_the_leader_is_killed() {
         ConsensusKind::RAFTS.into_iter().flat_map(|consensus| [(consensus, 3), (consensus, 5)])
     {
         let (mut scenario, leader) = Scenario::in_sync(with_peer_down_reports(consensus, members));
-        let (expected, killed) =
-            (scenario.send_to_each(followers(leader, members as u64)), scenario.0.now);
+        let expected = scenario.send_to_each(followers(leader, members as u64));
+        let killed = scenario.0.now;
         scenario.kill(leader);
         scenario.wait_for_responses(expected);
         let pause = scenario.0.now.since(killed);
@@ -143,8 +143,8 @@ fn requests_at_a_deposed_leader_complete_when_it_reconnects() {
 fn a_proposal_that_the_next_leader_has_is_not_retried() {
     for consensus in ConsensusKind::RAFTS {
         let (mut scenario, leader) = Scenario::in_sync(with_peer_down_reports(consensus, 3));
-        let (before, expected) =
-            (scenario.0.checks.last_committed(), scenario.0.clients.completed + 1);
+        let before = scenario.0.checks.last_committed();
+        let expected = scenario.0.clients.completed + 1;
         scenario.send(leader % 3 + 1, put("b", "committed"));
         scenario.wait_until("the put is committed", |world| world.checks.last_committed() > before);
         scenario.0.remove_events(|event| matches!(event, WorldEvent::Frame { .. }));
@@ -162,7 +162,8 @@ fn a_proposal_that_a_snapshot_may_contain_has_an_unknown_outcome() {
     for consensus in ConsensusKind::RAFTS {
         let parameters = Parameters { kept_entries: 0, ..with_peer_down_reports(consensus, 3) };
         let (mut scenario, leader) = Scenario::in_sync(parameters);
-        let (follower, ids) = (leader % 3 + 1, scenario.0.live_ids());
+        let follower = leader % 3 + 1;
+        let ids = scenario.0.live_ids();
         scenario.0.network.block_incoming(NodeId(follower), &ids);
         scenario.send(follower, put("b", "in the snapshot"));
         write_until_trimmed(&mut scenario);
@@ -213,7 +214,8 @@ fn a_delayed_proposal_is_dropped_although_its_receiver_leads_again() {
 fn a_proposal_to_a_leader_without_term_binding_is_not_retried() {
     for consensus in ConsensusKind::RAFTS {
         let (mut scenario, proposer) = Scenario::in_sync(with_peer_down_reports(consensus, 3));
-        let (old, next) = (proposer % 3 + 1, (proposer + 1) % 3 + 1);
+        let old = proposer % 3 + 1;
+        let next = (proposer + 1) % 3 + 1;
         scenario.kill(old);
         scenario.0.member(NodeId(old)).binds_proposals = false;
         scenario.restart(old);
@@ -251,7 +253,8 @@ fn a_leader_whose_log_stalls_transfers_leadership_within_two_seconds() {
     for consensus in ConsensusKind::RAFTS {
         let (mut scenario, leader) = Scenario::in_sync(with_peer_down_reports(consensus, 3));
         scenario.0.stall_log(NodeId(leader), 8 * SECOND);
-        let (expected, stalled) = (scenario.send_to_each(followers(leader, 3)), scenario.0.now);
+        let expected = scenario.send_to_each(followers(leader, 3));
+        let stalled = scenario.0.now;
         scenario.wait_until("another member leads", |world| has_new_leader(world, leader));
         scenario.wait_for_responses(expected);
         let pause = scenario.0.now.since(stalled);

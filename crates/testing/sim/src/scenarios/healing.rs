@@ -23,7 +23,8 @@ fn grant() -> Command {
 #[test]
 fn a_fault_delayed_by_a_pause_does_not_outlast_healing() {
     let mut scenario = Scenario::new(1);
-    let (node, pause) = (NodeId(1), Duration::from_millis(500));
+    let node = NodeId(1);
+    let pause = Duration::from_millis(500);
     scenario.pause(1, pause);
     let end = scenario.0.now + pause;
     // Another event happens at that moment, and comes first.

@@ -48,7 +48,8 @@ fn an_empty_keyspace_hashes_the_same_while_it_is_compacted() {
 #[test]
 fn each_event_of_a_transaction_has_the_value_before_the_transaction() {
     let mut scenario = Scenario::new(1);
-    let (key, end) = (Bytes::from_static(b"a"), Bytes::from_static(b"\0"));
+    let key = Bytes::from_static(b"a");
+    let end = Bytes::from_static(b"\0");
     let delete = DeleteRangeRequest { key: key.clone(), range_end: end, prev_kv: false };
     let put = PutRequest { key, value: Bytes::from_static(b"2"), ..PutRequest::default() };
     let changes = [

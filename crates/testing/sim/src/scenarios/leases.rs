@@ -57,7 +57,8 @@ fn only_an_abandoned_lease_expires_during_repeated_leader_changes() {
 #[test]
 fn a_keep_alive_waits_until_an_in_flight_checkpoint_is_cleared() {
     for consensus in ConsensusKind::RAFTS {
-        let (sync, checkpoint_every) = (exactly(100 * MILLISECOND), Some(Duration::from_secs(2)));
+        let sync = exactly(100 * MILLISECOND);
+        let checkpoint_every = Some(Duration::from_secs(2));
         let mut scenario = Scenario::with_parameters(Parameters {
             sync,
             checkpoint_every,

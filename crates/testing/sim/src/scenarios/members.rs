@@ -88,7 +88,8 @@ fn the_last_voter_leads_after_removals_through_lagging_members() {
 fn run_double_removal_scenario(consensus: ConsensusKind) {
     let mut scenario = Scenario::with_consensus(consensus, 3);
     let leader = scenario.leader();
-    let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let first = leader % 3 + 1;
+    let second = (leader + 1) % 3 + 1;
     scenario.request_removal(first, first);
     scenario.request_removal(first, second);
     scenario.wait_until("one has left", |world| world.configuration.1.voters.len() == 2);

@@ -155,7 +155,8 @@ fn a_new_member_gets_a_snapshot_instead_of_entries_below_the_log_floor() {
         (1..=3).for_each(|id| scenario.crash(id));
         (1..=3).for_each(|id| scenario.restart(id));
         scenario.put("key", "other");
-        let (leader, id) = (NodeId(scenario.leader()), NodeId(4));
+        let leader = NodeId(scenario.leader());
+        let id = NodeId(4);
         let snapshots = scenario.count("snapshot installed");
         scenario.0.create_member(id);
         scenario.restart(id.0);
@@ -234,7 +235,8 @@ fn out_of_service_members_keep_the_quorum_and_transfer_leadership() {
         scenario.wait_until("another member leads", |world| {
             super::leader(world).is_some_and(|id| id.0 != serving)
         });
-        let (leader, id) = (NodeId(scenario.leader()), NodeId(serving));
+        let leader = NodeId(scenario.leader());
+        let id = NodeId(serving);
         let change = MemberChange::Update { id, peer_urls: member_record(id).peer_urls };
         scenario.expect_ok(|world| world.propose_change(leader, &change));
         scenario.run_for(Duration::from_secs(1));

@@ -58,7 +58,8 @@ impl Scenario {
 fn without_corruption_checks() -> Parameters {
     let mut parameters = with_upkeep(3);
     let checks = &mut parameters.upkeep.as_mut().expect("members run their upkeep").checks;
-    (checks.keyspace, checks.compactions) = (None, None);
+    checks.keyspace = None;
+    checks.compactions = None;
     parameters
 }
 
@@ -163,7 +164,8 @@ fn a_member_on_an_old_copy_stops_and_is_repaired() {
 #[test]
 fn a_learner_with_wrong_data_is_promoted_only_after_its_repair() {
     let mut scenario = Scenario::with_parameters(without_corruption_checks());
-    let (leader, id) = (NodeId(scenario.leader()), NodeId(4));
+    let leader = NodeId(scenario.leader());
+    let id = NodeId(4);
     let add = MemberChange::Add(state::Member { is_learner: true, ..member_record(id) });
     scenario.0.create_member(id);
     scenario.restart(id.0);
@@ -214,7 +216,8 @@ fn different_tombstones_at_the_compacted_revision_count_as_divergence() {
         scenario.expect_ok(|world| world.diverge(NodeId(follower), Some(Distortion::ExtraKey)))
     );
     scenario.delete("b");
-    let (key, range_end) = (Bytes::from_static(b"a"), Bytes::from_static(b"z"));
+    let key = Bytes::from_static(b"a");
+    let range_end = Bytes::from_static(b"z");
     let delete_range = Some(DeleteRangeRequest { key, range_end, prev_kv: false });
     scenario.execute(Command { delete_range, ..Command::default() });
     scenario.compact(scenario.0.checks.model.keyspace.revisions().newest);
@@ -234,7 +237,8 @@ fn different_tombstones_at_the_compacted_revision_count_as_divergence() {
 fn an_alarm_stays_if_half_of_the_voters_differ_at_the_leaders_revision() {
     let mut scenario = Scenario::with_parameters(with_upkeep(4));
     let leader = scenario.leader();
-    let (follower, intact) = (leader % 4 + 1, (leader + 1) % 4 + 1);
+    let follower = leader % 4 + 1;
+    let intact = (leader + 1) % 4 + 1;
     scenario.put("a", "old");
     scenario.compact(2);
     scenario.run_for(Duration::from_secs(2));

@@ -69,7 +69,8 @@ impl RequestGenerator<'_> {
             }
             1 | 2 => command.delete_range = Some(self.delete_range()),
             3 | 4 => {
-                let (id, ttl) = (self.lease(), 1 + self.random.below(5) as i64);
+                let id = self.lease();
+                let ttl = 1 + self.random.below(5) as i64;
                 command.lease_grant = Some(LeaseGrantRequest { id, ttl });
             }
             5 => command.lease_revoke = Some(LeaseRevokeRequest { id: self.lease() }),
@@ -84,7 +85,8 @@ impl RequestGenerator<'_> {
         if self.random.permille(200) {
             let range =
                 |generator: &mut Self| operation(Operation::RequestRange(generator.range()));
-            let (success, failure) = (vec![range(self), range(self)], vec![range(self)]);
+            let success = vec![range(self), range(self)];
+            let failure = vec![range(self)];
             return Query::Txn(TxnRequest { compare: vec![self.compare()], success, failure });
         }
         Query::Range(self.range())

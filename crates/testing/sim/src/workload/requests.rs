@@ -29,7 +29,8 @@ impl World {
         let known =
             if self.database.is_some() { self.live_ids() } else { self.newest_conf().voters };
         let running: Vec<NodeId> = known.into_iter().filter(|id| self.is_serving(*id)).collect();
-        let (keys, floor) = (self.clients.keys, self.clients.real_time.floor());
+        let keys = self.clients.keys;
+        let floor = self.clients.real_time.floor();
         let only_reads = self.parameters.has_readers && client % 2 == 1;
         let session = &mut self.clients.sessions[client];
         if running.is_empty() {
@@ -41,7 +42,8 @@ impl World {
             self.checks.tally.count("request asked again");
         }
         let random = &mut session.random;
-        let (revision, is_administrator) = (floor.revision.0, client == ADMINISTRATOR);
+        let revision = floor.revision.0;
+        let is_administrator = client == ADMINISTRATOR;
         // The administrator waits until all members support auth commands.
         let can_change = !is_administrator || self.checks.model.supports_auth();
         let changes_users = self.parameters.users && !only_reads && can_change;
@@ -126,7 +128,9 @@ impl World {
         if self.running(node).is_none() {
             return Ok(());
         }
-        let (client, floor, request) = (pending.client, pending.floor, pending.request.clone());
+        let client = pending.client;
+        let floor = pending.floor;
+        let request = pending.request.clone();
         let caller = self.identify(client, node);
         match request {
             ClientRequest::KeepAlive(lease) => return self.renew(ticket, node, (caller, lease)),
@@ -165,7 +169,8 @@ impl World {
         let mut outcome = None;
         self.with_member(node, |running, checks| {
             let found = running.store.read(query, caller)?;
-            let (index, revisions) = (running.store.index(), running.store.revisions());
+            let index = running.store.index();
+            let revisions = running.store.revisions();
             checks.check_read(node, ServedRead { query, caller, index, revisions }, &found)?;
             if let Ok(response) = &found {
                 checks.check_readable(caller.user, response, since.unwrap_or(index))?;

@@ -84,7 +84,8 @@ impl RequestGenerator<'_> {
     }
 
     fn random_auth_change(&mut self, users: &AuthModel) -> Command {
-        let (user, role) = (*self.random.pick(&USERS), *self.random.pick(&ROLES));
+        let user = *self.random.pick(&USERS);
+        let role = *self.random.pick(&ROLES);
         let mut command = Command::default();
         match self.random.below(20) {
             0 => command.auth_disable = Some(AuthDisableRequest {}),
@@ -93,19 +94,23 @@ impl RequestGenerator<'_> {
             3 => return add_user(user),
             4 => return add_role(role),
             5 | 6 => {
-                let (name, hashed_password) = (user.into(), PASSWORD_HASH.into());
+                let name = user.into();
+                let hashed_password = PASSWORD_HASH.into();
                 let password = String::new();
                 let request = AuthUserChangePasswordRequest { name, password, hashed_password };
                 command.auth_user_change_password = Some(request);
             }
             7..=9 => {
-                let (name, simple_token, password) = (user.into(), "token".into(), String::new());
+                let name = user.into();
+                let simple_token = "token".into();
+                let password = String::new();
                 let request = InternalAuthenticateRequest { name, password, simple_token };
                 command.authenticate = Some(request);
             }
             10 | 11 => return grant_role(user, role),
             12 | 13 => {
-                let (name, role) = (user.into(), role.into());
+                let name = user.into();
+                let role = role.into();
                 command.auth_user_revoke_role = Some(AuthUserRevokeRoleRequest { name, role });
             }
             14..=16 => {
@@ -168,7 +173,8 @@ impl World {
 }
 
 fn add_user(name: &str) -> Command {
-    let (name, hashed_password) = (name.into(), PASSWORD_HASH.into());
+    let name = name.into();
+    let hashed_password = PASSWORD_HASH.into();
     let request = AuthUserAddRequest { name, hashed_password, ..AuthUserAddRequest::default() };
     Command { auth_user_add: Some(request), ..Command::default() }
 }

@@ -73,8 +73,10 @@ impl WatchClient {
         };
         let puts = random.permille(100);
         let filters = Filters { puts, deletes: !puts && random.permille(150) };
-        let (previous, progress) = (random.permille(400), random.permille(400));
-        let (id, fragment) = (self.next_watch_id(), self.random.permille(200));
+        let previous = random.permille(400);
+        let progress = random.permille(400);
+        let id = self.next_watch_id();
+        let fragment = self.random.permille(200);
         let start = Revision(start);
         Create { id, key, range_end, start, filters, previous, progress, fragment }
     }
@@ -103,11 +105,13 @@ impl World {
         let keys = self.parameters.keys;
         let watcher = &mut self.watch_clients[client];
         let pause = watcher.random.duration(&ACTION_INTERVAL);
-        let (stream, choice) = (watcher.stream, watcher.random.below(12));
+        let stream = watcher.stream;
+        let choice = watcher.random.below(12);
         self.schedule_after(pause, WorldEvent::WatchClient { client });
         let Some(id) = stream else { return self.open_stream(client) };
         let open = &self.streams.open[&id];
-        let (node, watching) = (open.node, open.watchers.len());
+        let node = open.node;
+        let watching = open.watchers.len();
         let watch_ids: Vec<WatchId> = open.watchers.keys().copied().collect();
         let watcher = &mut self.watch_clients[client];
         match choice {
@@ -228,7 +232,8 @@ impl World {
     pub(crate) fn read_response(&mut self, id: StreamId) -> Result<(), Violation> {
         let Some(stream) = self.streams.get_mut(id) else { return Ok(()) };
         let Some(pending) = stream.queue.pop_front() else { return Ok(()) };
-        let (node, cost) = (stream.node, pending.response.cost());
+        let node = stream.node;
+        let cost = pending.response.cost();
         let more = !stream.queue.is_empty();
         self.check_previous_values(id, &pending)?;
         if more {
@@ -309,8 +314,8 @@ impl World {
         for id in ids {
             let node = self.streams.open[&id].node;
             let Some(running) = self.members[&node].running.as_ref() else { continue };
-            let (revision, compacted) =
-                (running.store.revision().0, running.store.revisions().compacted);
+            let revision = running.store.revision().0;
+            let compacted = running.store.revisions().compacted;
             let source = EventSource { keyspace: &self.checks.model.keyspace, compacted };
             let stream = self.streams.get_mut(id).expect("the stream is open");
             for check in stream.watchers.values_mut().filter(|check| check.is_active()) {
@@ -334,7 +339,8 @@ impl World {
             return Ok(());
         }
         if let Some(until) = self.paused(node) {
-            let (incarnation, what) = (self.members[&node].incarnation, MemberEvent::Watch(event));
+            let incarnation = self.members[&node].incarnation;
+            let what = MemberEvent::Watch(event);
             self.schedule_at(until, WorldEvent::Member { node, incarnation, what });
             return Ok(());
         }

@@ -151,7 +151,8 @@ impl World {
     /// Checks a state that has become visible to reads. It must match the model and all other
     /// members.
     fn check_published(&mut self, id: NodeId, published: &Published) -> Result<(), MemberStop> {
-        let (checks, index) = (&mut self.checks, published.applied.index);
+        let checks = &mut self.checks;
+        let index = published.applied.index;
         let member = self.members.get_mut(&id).expect("the member exists");
         member.revision_times.record(member.clock.read(self.now), published.snapshot.revision());
         if published.out_of_service().is_some() {
@@ -236,7 +237,8 @@ impl World {
                 member.lease_deadlines.record_renewal(*now, granted.id, granted.ttl);
             }
         }
-        let (index, conf_state) = (published.applied.index, &published.conf_state);
+        let index = published.applied.index;
+        let conf_state = &published.conf_state;
         if index > self.configuration.0 {
             if **conf_state != self.configuration.1 {
                 self.check_voters(index)?;

@@ -114,7 +114,8 @@ impl World {
     /// Reports the member's state to the state machine. All sizes are 0, so that a checkpoint is
     /// always due, and a trim always waits for lagging members.
     fn observe_for_checkpoint(&mut self, id: NodeId) -> Result<(), Violation> {
-        let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
+        let member = &self.members[&id];
+        let state = self.published_at(id).expect("it runs");
         let status =
             member.running.as_ref().and_then(RunningMember::status).expect("its node is idle");
         let mut observation = CheckpointObservation::of(self.now, &status, &state, 0);
@@ -127,7 +128,8 @@ impl World {
     fn capture_checkpoint(&mut self, id: NodeId) -> Result<Option<Checkpoint>, Violation> {
         let read = self.read_member(id, |it| Ok((it.store.applied(), it.store.records()?)))?;
         let Some((marker, records)) = read else { return Ok(None) };
-        let (name, position) = (CheckpointId(self.events), marker.position);
+        let name = CheckpointId(self.events);
+        let position = marker.position;
         let stored = StoredCheckpoint { marker, records, prefix: self.histories.applied_by(id) };
         self.database().checkpoints.insert(name, stored);
         self.database().confirmed.remove(&id);
@@ -139,7 +141,8 @@ impl World {
         let Some(checkpoint) = self.database().committed.remove(&id) else { return Ok(()) };
         let status = self.members[&id].running.as_ref().and_then(RunningMember::status);
         for peer in status.iter().flat_map(|status| &status.peers).filter(|peer| peer.active) {
-            let (reader, index) = (peer.id, checkpoint.position.index);
+            let reader = peer.id;
+            let index = checkpoint.position.index;
             ensure!(
                 peer.matched >= index,
                 "{id} trims up to {index}, but {reader} reads before it"

@@ -91,7 +91,8 @@ impl World {
         }
         self.end_faults()?;
         self.database().writes = OwnWrites::Once;
-        let (started, first_event) = (self.now, self.events);
+        let started = self.now;
+        let first_event = self.events;
         while let Some((id, reason)) = self.unconverged_member() {
             ensure!(
                 self.now.since(started) < CONVERGENCE_TIMEOUT

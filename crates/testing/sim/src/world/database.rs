@@ -102,7 +102,8 @@ pub(crate) struct Database {
 impl Database {
     /// Creates a journal that contains a new, empty cluster.
     pub(super) fn new(parameters: JournalParameters, root: &Random) -> Self {
-        let (mut random, mut journal) = (root.stream("database", 0), Faulty::default());
+        let mut random = root.stream("database", 0);
+        let mut journal = Faulty::default();
         journal.connect(Mishap::None).create(CLUSTER, None).expect("the journal is empty");
         Self {
             parameters,
@@ -195,7 +196,8 @@ impl Database {
     /// Ends all faults. Delayed writes can still arrive.
     pub(super) fn end_faults(&mut self) {
         self.unreachable_until.clear();
-        (self.parameters.faulty_permille, self.parameters.spike_permille) = (0, 0);
+        self.parameters.faulty_permille = 0;
+        self.parameters.spike_permille = 0;
     }
 }
 

@@ -198,7 +198,8 @@ impl World {
     /// Passes an event to a member's node, if it runs. A paused member receives it after the pause.
     pub(crate) fn send_to_node(&mut self, id: NodeId, event: Event) -> Result<(), Violation> {
         if let (Some(until), Some(member)) = (self.paused(id), self.members.get(&id)) {
-            let (incarnation, what) = (member.incarnation, MemberEvent::Node(Box::new(event)));
+            let incarnation = member.incarnation;
+            let what = MemberEvent::Node(Box::new(event));
             self.schedule_at(until, WorldEvent::Member { node: id, incarnation, what });
             return Ok(());
         }

@@ -173,7 +173,8 @@ impl World {
             let stored = request.checkpoints.iter().filter(|one| one.remaining_ttl > 0);
             self.renewals.record_checkpoint(id, ticket.0, stored.map(|one| one.id).collect());
         }
-        let (command, urgency) = (self.encode(id, &command), ProposalPriority::Urgent);
+        let command = self.encode(id, &command);
+        let urgency = ProposalPriority::Urgent;
         self.send_to_node(
             id,
             Event::Propose { ticket, command, priority: urgency, required_term: by_leader_of },
@@ -219,7 +220,8 @@ impl World {
         }
         self.log.add(self.now, || format!("{id} starts"));
         let started = self.run_start(id);
-        let (full, has_failed) = (self.members[&id].disk.is_full(), started.is_err());
+        let full = self.members[&id].disk.is_full();
+        let has_failed = started.is_err();
         if !self.finish_start(id, started)? {
             if has_failed {
                 self.count(power_off_in_start.map_or("start that fails", |_| "crash in recovery"));
@@ -243,8 +245,8 @@ impl World {
             return Err(Disk::unexpected_fault(why));
         }
         member.lost = member.disk.has_detected_damage();
-        let (lost, power) =
-            (member.lost, member.random.permille(self.parameters.power_off_permille));
+        let lost = member.lost;
+        let power = member.random.permille(self.parameters.power_off_permille);
         self.count(if lost { self.damage_tally_name() } else { "end by a disk's fault" });
         self.log.add(self.now, || format!("{id} ends, power off: {power}: {why}"));
         if power { self.crash(id) } else { self.kill(id) }
@@ -295,8 +297,8 @@ impl World {
     /// because it does not know that it is the only voter.
     pub(crate) fn stop_removed(&mut self, id: NodeId) -> Result<(), Violation> {
         let running = self.members[&id].running.as_ref().expect("the member runs");
-        let (index, remaining_voters) =
-            (running.store.index(), running.store.applied().conf_state.voters);
+        let index = running.store.index();
+        let remaining_voters = running.store.applied().conf_state.voters;
         let knows = |id: &NodeId| {
             self.members[id].lost || self.applied(*id).is_some_and(|applied| applied >= index)
         };
@@ -319,7 +321,8 @@ impl World {
 
 /// Returns the name under which the tally counts a membership change.
 pub(super) fn change_name(before: &ConfState, after: &ConfState) -> &'static str {
-    let (voters, learners) = (&after.voters, &after.learners);
+    let voters = &after.voters;
+    let learners = &after.learners;
     let added = voters.iter().find(|id| !before.voters.contains(id));
     match added {
         Some(id) if before.learners.contains(id) => "learner promoted",

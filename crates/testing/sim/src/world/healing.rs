@@ -38,7 +38,8 @@ impl World {
         self.end_faults()?;
         let is_slow = self.parameters.has_data_faults() || self.database.is_some();
         let timeout = if is_slow { SLOW_PROGRESS_TIMEOUT } else { PROGRESS_TIMEOUT };
-        let (started, first_event) = (self.now, self.events);
+        let started = self.now;
+        let first_event = self.events;
         let mut progress = (self.checks.last_committed(), started);
         let mut highest_applied = BTreeMap::new();
         let completed_before = self.clients.completed_by_quorum;

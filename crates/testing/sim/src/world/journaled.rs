@@ -116,7 +116,8 @@ impl World {
     }
 
     fn send_response(&mut self, id: NodeId, event: JournalEvent, found: Option<Checkpoint>) {
-        let (delay, incarnation) = (self.database().delay(), self.members[&id].incarnation);
+        let delay = self.database().delay();
+        let incarnation = self.members[&id].incarnation;
         let what = MemberEvent::Journal(Box::new((event, found)));
         self.schedule_after(delay, WorldEvent::Member { node: id, incarnation, what });
     }

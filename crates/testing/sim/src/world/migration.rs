@@ -154,7 +154,8 @@ impl World {
     /// Checks the newest state of the cluster. It must be a mixed cluster exactly if the model is,
     /// and only reopening may lower its command level.
     pub(super) fn check_transitions(&mut self, state: &Published) -> Result<(), Violation> {
-        let (model, index) = (&self.checks.model, state.applied.index);
+        let model = &self.checks.model;
+        let index = state.applied.index;
         let found = (state.mixed_version().is_some(), state.floor().map(|floor| floor.index));
         let expected = (model.is_mixed, model.floor_at(index));
         ensure!(found == expected, "openness and floor at {index} are {found:?}, not {expected:?}");

@@ -45,7 +45,8 @@ impl World {
             self.count("adoption of a copy interrupted");
             return self.finish_step(id, MemberOutput::with_effects(Err(stop)));
         }
-        (member.is_suspect, member.is_wiped) = (false, false);
+        member.is_suspect = false;
+        member.is_wiped = false;
         self.count("member repaired at a start");
         self.start(id)
     }

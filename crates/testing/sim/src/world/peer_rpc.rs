@@ -187,8 +187,8 @@ impl World {
             if id == peer || self.running(id).is_none() {
                 continue;
             }
-            let (is_connected, now) =
-                (self.is_connected(id, peer), self.members[&id].clock.read(self.now));
+            let is_connected = self.is_connected(id, peer);
+            let now = self.members[&id].clock.read(self.now);
             let known = &mut self.tasks_of(id).connected;
             if if is_connected { known.insert(peer) } else { known.remove(&peer) } {
                 let since = is_connected.then_some(now);

@@ -34,8 +34,8 @@ impl World {
         term: Term,
     ) -> Result<(), Violation> {
         let Some(state) = self.published_at(id) else { return Ok(()) };
-        let (change, is_strict) =
-            (MemberChange::Remove { id: member }, self.parameters.starts.is_strict);
+        let change = MemberChange::Remove { id: member };
+        let is_strict = self.parameters.starts.is_strict;
         let rules = ReconfigRules { is_strict, members_max: None, members_self_register: false };
         let connected_for = |it| (it == id || self.is_connected(id, it)).then_some(Duration::MAX);
         let leads = self.leader(&[id]).ok_or(RequestError::NotLeader);
@@ -153,7 +153,8 @@ impl World {
     ) -> Result<(), Violation> {
         ensure!(member != id, "{id} removes itself");
         ensure!(state.registry().replaced.contains(&member.0), "{id} removes {member} for good");
-        let (record, voters) = (&self.tasks[&id].reconciler, &state.conf_state.voters);
+        let record = &self.tasks[&id].reconciler;
+        let voters = &state.conf_state.voters;
         // The operator may have changed the desired number of voters during the round.
         let mut targets = self.checks.model.voter_targets[record.version..].iter();
         if voters.contains(&member) && targets.any(|targets| (1..voters.len()).contains(targets)) {

@@ -89,7 +89,8 @@ impl World {
     }
 
     fn observe(&self, id: NodeId) -> RegistrationObservation {
-        let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
+        let member = &self.members[&id];
+        let state = self.published_at(id).expect("it runs");
         let status = member.running.as_ref().and_then(RunningMember::status);
         let is_ready = |status: &&consensus::Status| state.applied.term == status.term;
         RegistrationObservation {
@@ -106,7 +107,8 @@ impl World {
     }
 
     fn check_expiry(&mut self, id: NodeId, peer: NodeId) -> Result<(), Violation> {
-        let (runs, leading) = (self.running(peer).is_some(), self.observe(id).leadership);
+        let runs = self.running(peer).is_some();
+        let leading = self.observe(id).leadership;
         let is_active = leading.is_some_and(|(_, active)| active.contains(&peer));
         ensure!(!(runs && is_active), "{id} removes {peer}, which runs and answers it");
         self.count(if runs { "running member expires" } else { "expiry" });

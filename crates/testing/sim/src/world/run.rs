@@ -57,8 +57,11 @@ impl Options {
     /// Returns options with all faults, clients and checks, for this many events.
     #[must_use]
     pub fn new(events: u64) -> Self {
-        let (without, clients_max, keeps_log) = (FaultKinds::default(), usize::MAX, false);
-        let (consensus, oracles) = (ConsensusKind::default(), Oracles::Both);
+        let without = FaultKinds::default();
+        let clients_max = usize::MAX;
+        let keeps_log = false;
+        let consensus = ConsensusKind::default();
+        let oracles = Oracles::Both;
         Self { consensus, autopilot: false, events, without, clients_max, keeps_log, oracles }
     }
 }

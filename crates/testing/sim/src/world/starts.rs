@@ -29,8 +29,9 @@ impl World {
     /// Runs a member's startup, with flags that may be wrong in runs with startup faults.
     pub(super) fn run_start(&mut self, id: NodeId) -> Result<StartOutcome, MemberStop> {
         let flags = self.draw_flags(id);
-        let (mut machine, mut event, mut loaded) =
-            (Lifecycle::without_recovery(flags), Event::Done, None);
+        let mut machine = Lifecycle::without_recovery(flags);
+        let mut event = Event::Done;
+        let mut loaded = None;
         loop {
             let effect = machine.next(event);
             if self.is_faulty_start(id, self.parameters.starts.crash_permille) {
@@ -100,8 +101,8 @@ impl World {
                 return Ok(Event::EngineOpened(member.open_engine(&self.parameters)?.0.index()));
             }
             Effect::ResolveInitialCluster => {
-                let (identity, members) =
-                    (member.identity(), bootstrap.into_iter().map(member_record));
+                let identity = member.identity();
+                let members = bootstrap.into_iter().map(member_record);
                 return Ok(Event::InitialClusterResolved(InitialCluster {
                     identity,
                     members: members.collect(),
@@ -113,7 +114,8 @@ impl World {
             Effect::MatchMembers(known) => {
                 let listed = || known.members.iter().map(|member| NodeId(member.id));
                 let matches = !bootstrap.contains(&id) || listed().eq(bootstrap);
-                let (own, mismatch) = (listed().find(|it| *it == id), "other members".to_owned());
+                let own = listed().find(|it| *it == id);
+                let mismatch = "other members".to_owned();
                 return Ok(Event::MembersMatched {
                     membership: known,
                     local_id: own,
@@ -147,7 +149,8 @@ impl World {
             }
             Effect::Save(StartRecord::Wiped(_)) => member.disk.mark_outdated(),
             Effect::OpenLocalCopy => {
-                let (cluster, is_replaced) = (Some(CLUSTER), false);
+                let cluster = Some(CLUSTER);
+                let is_replaced = false;
                 return Ok(Event::LocalCopyOpened { cluster, has_state: true, is_replaced });
             }
             Effect::ReadHead => return Ok(Event::JournalResponded(Ok(Some(CLUSTER)))),
@@ -171,7 +174,8 @@ impl World {
         loaded: Option<LoadedStorage>,
         ignores_peers: bool,
     ) -> Result<(), MemberStop> {
-        let (now, run) = (self.now, (self.seed, &self.parameters));
+        let now = self.now;
+        let run = (self.seed, &self.parameters);
         let member = self.members.get_mut(&id).expect("the member exists");
         if self.database.is_some() {
             return member.start_journaled(now, run);
@@ -277,7 +281,8 @@ impl World {
     }
 
     fn view(&self, id: NodeId) -> Option<Box<MemberView>> {
-        let (member, state) = (&self.members[&id], self.published_at(id)?);
+        let member = &self.members[&id];
+        let state = self.published_at(id)?;
         let has_leader = member.running.as_ref()?.knows_leader();
         Some(Box::new(MemberView { has_leader, ..MemberView::of(member.identity(), &state) }))
     }

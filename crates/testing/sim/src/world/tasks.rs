@@ -106,7 +106,8 @@ impl World {
             }
             Task::EndCopy => {
                 if let Some((receiving, ..)) = self.tasks_of(id).receiving.take() {
-                    let (file, what) = ("the copy".into(), "it ends early".into());
+                    let file = "the copy".into();
+                    let what = "it ends early".into();
                     let truncated = backend::Fault::Corrupt { file, what };
                     self.finish_after_work(id, receiving, Err(truncated.into()));
                 }
@@ -138,7 +139,8 @@ impl World {
         if is_suspect {
             self.upkeep_checks.record_suspect_hash(id);
         }
-        let (index, checks) = (state.applied.index, &mut self.upkeep_checks);
+        let index = state.applied.index;
+        let checks = &mut self.upkeep_checks;
         let is_correct =
             |hashed| !is_suspect || checks.is_hash_correct(&self.checks, index, hashed);
         if hashed.as_ref().is_ok_and(is_correct) {
@@ -189,7 +191,8 @@ impl World {
         (id, task): (NodeId, TaskId),
         request: impl FnOnce(Ticket) -> Event,
     ) -> Result<(), Violation> {
-        let (ticket, timeout) = (self.clients.next_ticket(), self.upkeep().request_timeout);
+        let ticket = self.clients.next_ticket();
+        let timeout = self.upkeep().request_timeout;
         self.tasks_of(id).tickets.insert(ticket, task);
         self.schedule_for(id, timeout..=timeout, MemberEvent::Timeout(ticket));
         self.send_to_node(id, request(ticket))

@@ -78,7 +78,9 @@ impl TransportPair {
 
     /// Probes the peer until the task is dropped.
     pub(super) async fn run_probe_loop(self: Arc<Self>, route: Arc<PeerRoute>) {
-        let (id, mut backoff, mut last_error) = (route.peer.id, PROBE_INTERVAL_MIN, String::new());
+        let id = route.peer.id;
+        let mut backoff = PROBE_INTERVAL_MIN;
+        let mut last_error = String::new();
         loop {
             let headers = self.etcd.probe_headers().unwrap_or_default();
             match self.prober.probe_with_headers(&route.peer.urls, &headers).await {

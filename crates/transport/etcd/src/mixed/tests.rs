@@ -55,12 +55,14 @@ struct Fixture {
 impl Fixture {
     fn new(status: MixedStatus, endpoints: impl FnOnce(&Runtime) -> Router) -> Self {
         let runtime = Runtime::new().expect("threads can be started");
-        let (network, address) = (Network::default(), free_address());
+        let network = Network::default();
+        let address = free_address();
         let endpoints = Arc::new(Mutex::new(endpoints(&runtime)));
         let connections = Arc::new(AtomicUsize::new(0));
         let listener = runtime.block_on(TcpListener::bind(&address)).expect("the port is free");
         runtime.spawn(serve(listener, Arc::clone(&endpoints), Arc::clone(&connections)));
-        let (events, peer_events) = (Recorder::new(), Recorder::new());
+        let events = Recorder::new();
+        let peer_events = Recorder::new();
         let local = new_transport(LOCAL, &network, &runtime, Arc::clone(&events));
         let peer = network.join(CLUSTER, PEER, Arc::clone(&peer_events) as _);
         peer.set_peers(&[Peer { id: LOCAL, urls: Vec::new() }]);
@@ -145,7 +147,8 @@ fn etcdd_endpoints(status: MixedStatus, runtime: &Runtime) -> Router {
     let peer = Arc::new(new_transport(PEER, &Network::default(), runtime, Recorder::new()));
     peer.set_standing(status);
     // This extra route owns the transport, which keeps it alive while its endpoints are served.
-    let (router, keep_alive) = (peer.router(), move || ready(peer.speaks_etcd().to_string()));
+    let router = peer.router();
+    let keep_alive = move || ready(peer.speaks_etcd().to_string());
     version_endpoint("3.7.1").merge(router).route("/kept", get(keep_alive))
 }
 

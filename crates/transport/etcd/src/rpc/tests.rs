@@ -59,7 +59,8 @@ fn only_an_unknown_lease_is_reported_as_expired() {
 fn etcd_error_messages_map_to_request_errors() {
     let not_ready_text =
         "etcdserver: can only promote a learner member which is in sync with leader\n";
-    let (promote, hash) = (PeerRequest::Promote(7), PeerRequest::Hash(99));
+    let promote = PeerRequest::Promote(7);
+    let hash = PeerRequest::Hash(99);
     let cases: [(PeerRequest, u16, &str, RequestError); 5] = [
         (promote, 412, not_ready_text, RequestError::LearnerNotReady),
         (promote, 412, MEMBER_NOT_LEARNER, Refusal::MemberNotLearner.into()),

@@ -48,7 +48,8 @@ fn pair(runtime: &Runtime, security: &Settings) -> [TestMember; 2] {
 
 fn message(kind: MessageType, from: u64, to: u64) -> Vec<u8> {
     let entries = vec![Entry { data: Some(Bytes::from_static(b"12345678")), ..Entry::default() }];
-    let (from, to) = (Some(from), Some(to));
+    let from = Some(from);
+    let to = Some(to);
     Message { r#type: Some(kind as i32), from, to, entries, ..Message::default() }.encode_to_vec()
 }
 
@@ -118,7 +119,8 @@ fn messages_rpcs_and_snapshots_arrive_with_and_without_tls() {
 
 #[test]
 fn a_stream_ends_when_the_ca_file_no_longer_has_the_peers_ca() {
-    let (runtime, temp_dir) = (runtime(), TempDir::new().unwrap());
+    let runtime = runtime();
+    let temp_dir = TempDir::new().unwrap();
     let security = tls_settings(&temp_dir);
     let [one, two] = pair(&runtime, &security);
     one.etcd.set_peers(&[Peer { id: NodeId(2), urls: Vec::new() }]);
@@ -269,7 +271,8 @@ fn status_403_is_only_reported_as_a_removal_if_its_text_says_so() {
 
 #[test]
 fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
-    let (runtime, temp_dir) = (runtime(), TempDir::new().unwrap());
+    let runtime = runtime();
+    let temp_dir = TempDir::new().unwrap();
     let prober = Prober::new(&Settings::default(), WAIT_MAX, None);
     let probe = |urls: &[String]| runtime.block_on(prober.probe(urls)).map(|result| result.server);
 
@@ -297,7 +300,8 @@ fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
 
 #[test]
 fn a_server_that_accepts_and_stays_silent_does_not_count_as_absent() {
-    let (runtime, silent) = (runtime(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let runtime = runtime();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let urls = [format!("http://{}", silent.local_addr().unwrap())];
     let prober = Prober::new(&Settings::default(), Duration::from_millis(50), None);
     // On a slow machine, the timeout can expire before the connection is established.

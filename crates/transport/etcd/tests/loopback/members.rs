@@ -96,7 +96,8 @@ fn listen(runtime: &Runtime) -> (TcpListener, SocketAddr) {
 
 async fn serve(listener: TcpListener, acceptor: Option<Acceptor>, router: Router) {
     while let Ok((stream, from)) = listener.accept().await {
-        let (service, acceptor) = (TowerToHyperService::new(router.clone()), acceptor.clone());
+        let service = TowerToHyperService::new(router.clone());
+        let acceptor = acceptor.clone();
         tokio::spawn(async move {
             let builder = auto::Builder::new(TokioExecutor::new());
             if let Some(acceptor) = acceptor {

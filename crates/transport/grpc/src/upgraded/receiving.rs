@@ -109,7 +109,8 @@ pub(crate) async fn read_frames(
     on_progress: impl Fn(),
     mut deliver: impl FnMut(Bytes) -> io::Result<()>,
 ) -> io::Result<Infallible> {
-    let (mut socket, mut bytes_since_yield) = (BufReader::with_capacity(BUFFER_BYTES, socket), 0);
+    let mut socket = BufReader::with_capacity(BUFFER_BYTES, socket);
+    let mut bytes_since_yield = 0;
     loop {
         let length = socket.read_u32().await?;
         on_progress();

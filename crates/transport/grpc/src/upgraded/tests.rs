@@ -41,8 +41,8 @@ async fn frames_of_any_length_arrive_in_order_despite_partial_writes_and_idle_pe
     for (seed, capacity) in [(1, 61), (2, 5_000), (3, 1 << 20)] {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (sender_socket, receiver_socket) = duplex(capacity);
-        let ((queue, _), (mut frames, _)) =
-            (spawn_sender(sender_socket), spawn_receiver(receiver_socket));
+        let (queue, _) = spawn_sender(sender_socket);
+        let (mut frames, _) = spawn_receiver(receiver_socket);
         let random_bytes: Bytes = (0..BYTES_MAX).map(|_| rng.u8(..)).collect();
         for count in 1..30 {
             let frame = |_| random_bytes.slice(BYTES_MAX - (BYTES_MAX >> rng.usize(..20))..);
@@ -82,7 +82,8 @@ async fn inline_writes_ignore_the_coop_budget_of_the_queuing_task() {
 
 #[tokio::test(start_paused = true)]
 async fn each_end_closes_the_connection_to_a_silent_peer() {
-    let ((one, _silent), (other, _silent_too)) = (duplex(100), duplex(100));
+    let (one, _silent) = duplex(100);
+    let (other, _silent_too) = duplex(100);
     assert_eq!(spawn_sender(one).1.await.unwrap(), ErrorKind::TimedOut);
     assert_eq!(spawn_receiver(other).1.await.unwrap(), ErrorKind::TimedOut);
 }

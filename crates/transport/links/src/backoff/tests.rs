@@ -27,7 +27,8 @@ async fn attempt_that_times_out(
 
 #[tokio::test(start_paused = true)]
 async fn all_lanes_share_the_outcome_of_one_attempt() {
-    let (backoff, attempt_count) = (DialBackoff::default(), Cell::new(0));
+    let backoff = DialBackoff::default();
+    let attempt_count = Cell::new(0);
     for round in 1..=3 {
         let lane = || attempt_that_times_out(&backoff, &attempt_count);
         let outcomes = tokio::join!(lane(), lane(), lane());

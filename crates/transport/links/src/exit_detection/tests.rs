@@ -23,7 +23,8 @@ async fn an_exit_is_reported_once_after_the_last_stream_closes() {
     let tracker = StreamTracker::default();
     assert!(!detects_exit(&tracker, || ready(true)).await, "no stream was ever open");
     for _ in 0..2 {
-        let (first, second) = (tracker.track_stream(), tracker.track_stream());
+        let first = tracker.track_stream();
+        let second = tracker.track_stream();
         drop(first);
         assert!(!detects_exit(&tracker, || ready(true)).await, "a stream is open");
         let close = async move { drop(second) };
@@ -36,7 +37,8 @@ async fn an_exit_is_reported_once_after_the_last_stream_closes() {
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_accepts_connections_is_probed_a_limited_number_of_times() {
     for (accepted_probes, expected) in [(RETRIES_MAX, true), (RETRIES_MAX + 1, false)] {
-        let (tracker, probes) = (StreamTracker::default(), Cell::new(0));
+        let tracker = StreamTracker::default();
+        let probes = Cell::new(0);
         drop(tracker.track_stream());
         let is_refused = || ready(probes.replace(probes.get() + 1) >= accepted_probes);
         assert_eq!(detects_exit(&tracker, is_refused).await, expected);
@@ -53,7 +55,8 @@ async fn a_probe_that_times_out_is_not_reported_as_an_exit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_reconnects_during_the_probe_is_not_reported_as_exited() {
-    let (tracker, streams) = (StreamTracker::default(), RefCell::new(Vec::new()));
+    let tracker = StreamTracker::default();
+    let streams = RefCell::new(Vec::new());
     drop(tracker.track_stream());
     let is_refused = || {
         streams.borrow_mut().push(tracker.track_stream());

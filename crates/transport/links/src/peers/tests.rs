@@ -33,7 +33,9 @@ fn full_table(connect_timeout: Duration) -> (PeerTable<NoopDialer>, Vec<NodeId>)
         snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND,
         local_address: None,
     };
-    let (runtime, sink, meters) = (Handle::current(), Recorder::new(), TrafficMeters::default());
+    let runtime = Handle::current();
+    let sink = Recorder::new();
+    let meters = TrafficMeters::default();
     let peers =
         PeerTable::new(LocalMember { options, dialer: NoopDialer, runtime, sink, meters }, |_| {});
     let unlisted: Vec<NodeId> = (1..=UNLISTED_MAX as u64).map(NodeId).collect();

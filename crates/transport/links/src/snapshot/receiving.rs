@@ -150,7 +150,8 @@ impl<D: Dialer> IncomingSnapshots<D> {
                 "already receiving a snapshot from this peer, or {TRANSFERS_MAX} from other peers"
             )));
         }
-        let ((sender, commands), is_interrupted) = (mpsc::channel(1), Arc::default());
+        let (sender, commands) = mpsc::channel(1);
+        let is_interrupted = Arc::default();
         let mut source = IncomingSource {
             local: Arc::clone(&self.local),
             received: RunningChecksum::new(&header),
@@ -207,7 +208,8 @@ fn run_sink<D: Dialer>(
     source: &mut IncomingSource<D>,
 ) -> Result<(), UnreadableSnapshot> {
     let local = Arc::clone(&source.local);
-    let (local_id, start) = (local.options.id, Instant::now());
+    let local_id = local.options.id;
+    let start = Instant::now();
     info!(
         "local-member-id" = %local_id,
         "remote-snapshot-sender-id" = %from,
@@ -278,7 +280,8 @@ impl<D: Dialer> IncomingSource<D> {
     /// Returns the next message from the current connection. If that is lost, waits for one that
     /// resumes the transfer.
     async fn next_or_resume(&mut self) -> Result<SnapshotMessage, UnreadableSnapshot> {
-        let (start, mut cause) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut cause = None;
         loop {
             let is_interrupted = self.messages.is_none();
             self.is_interrupted.store(is_interrupted, Ordering::Relaxed);
@@ -292,7 +295,8 @@ impl<D: Dialer> IncomingSource<D> {
             tokio::select! {
                 message = next_message(self.messages.as_mut()) => match message {
                     Ok(message) => return Ok(message),
-                    Err(error) => (self.messages, cause) = (None, Some(error)),
+                    Err(error) => { self.messages = None;
+                    cause = Some(error); },
                 },
                 command = self.commands.recv() => match command {
                     Some(TransferCommand::Resume { offset, messages, result_tx }) => {
@@ -310,7 +314,8 @@ impl<D: Dialer> IncomingSource<D> {
     /// far. Otherwise rejects the new stream, and reports the correct offset to the sender.
     fn resume(&mut self, offset: u64, messages: MessageStream, result_tx: TransferResultTx) {
         if offset == self.received.bytes {
-            (self.messages, self.result_tx) = (Some(messages), result_tx);
+            self.messages = Some(messages);
+            self.result_tx = result_tx;
         } else {
             // Stop reading the old connection, because more content from it would invalidate the
             // offset reported below.

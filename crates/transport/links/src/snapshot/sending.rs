@@ -120,7 +120,8 @@ async fn transmit_with_resume<D: Dialer, F: Future<Output = Result<u64, Transfer
 ) -> Result<u64, TransferError> {
     // `received_bytes` is the highest offset that the peer has reported. `interruption` is the time
     // and cause of the first interruption since that offset last increased.
-    let (mut received_bytes, mut interruption) = (0, None::<(Instant, String)>);
+    let mut received_bytes = 0;
+    let mut interruption = None::<(Instant, String)>;
     loop {
         let reason = match transmit(Arc::clone(link), snapshot.clone()).await {
             Ok(bytes) => return Ok(bytes),
@@ -138,7 +139,8 @@ async fn transmit_with_resume<D: Dialer, F: Future<Output = Result<u64, Transfer
                     "resuming database snapshot"
                 );
                 if offset > received_bytes {
-                    (received_bytes, interruption) = (offset, None);
+                    received_bytes = offset;
+                    interruption = None;
                 }
                 snapshot.resume_at = Some(offset);
                 continue;
@@ -177,7 +179,8 @@ enum SourceReadError {
 
 impl OutgoingSnapshot {
     pub(crate) fn new(header: Bytes, source: Box<dyn Source>) -> Self {
-        let (read_so_far, recent_chunks) = (RunningChecksum::new(&header), VecDeque::new());
+        let read_so_far = RunningChecksum::new(&header);
+        let recent_chunks = VecDeque::new();
         let content = ReplayableSource { source, end_result: None, read_so_far, recent_chunks };
         Self { header, content: Arc::new(Mutex::new(content)), resume_at: None }
     }

@@ -58,7 +58,8 @@ async fn delaying_relay(server: SocketAddr, delay: Duration) -> SocketAddr {
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a loopback port is free");
     let address = front_socket.local_addr().expect("the socket is bound");
     tokio::spawn(async move {
-        let (mut to_server, mut to_client) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        let mut to_server = vec![0; 1 << 16];
+        let mut to_client = vec![0; 1 << 16];
         let mut sender = None;
         // One datagram at a time is enough for a handshake.
         loop {

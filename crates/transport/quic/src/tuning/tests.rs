@@ -77,10 +77,8 @@ impl SimulatedEndpoint {
 /// arrive.
 fn first_flight_bytes(delay: Duration) -> u64 {
     let (_temp_dir, settings) = self_signed_settings();
-    let (mut client, mut server) = (
-        SimulatedEndpoint::new(1, None),
-        SimulatedEndpoint::new(2, Some(server_config(&settings))),
-    );
+    let mut client = SimulatedEndpoint::new(1, None);
+    let mut server = SimulatedEndpoint::new(2, Some(server_config(&settings)));
 
     let crypto = Connector::new(&settings, &[PROTOCOL]).config().expect("the files exist");
     let crypto = QuicClientConfig::try_from(crypto).expect("TLS 1.3 is enabled");

@@ -82,9 +82,11 @@ async fn relay(
 ) {
     let mut random = fastrand::Rng::with_seed(faults.seed);
     let mut back = bind().await;
-    let (mut sender, mut has_rebound) = (None, false);
+    let mut sender = None;
+    let mut has_rebound = false;
     let mut in_flight = JoinSet::new();
-    let (mut to_member, mut from_member) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let mut to_member = vec![0; 1 << 16];
+    let mut from_member = vec![0; 1 << 16];
     loop {
         while in_flight.try_join_next().is_some() {}
         let (socket, to, datagram, loss_percent) = tokio::select! {
@@ -97,7 +99,8 @@ async fn relay(
                 (&front, sender, from_member[..length].to_vec(), faults.loss_from_member)
             }
             () = rebind_signal.notified() => {
-                (back, has_rebound) = (bind().await, true);
+                back = bind().await;
+                has_rebound = true;
                 continue;
             }
         };

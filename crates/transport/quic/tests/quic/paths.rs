@@ -32,10 +32,11 @@ struct RelayedPair {
 impl RelayedPair {
     fn new(faults: RelayFaults) -> Self {
         let test_tls = TestTls::self_signed();
-        let (mut sender_socket, mut receiver_socket) =
-            (ReservedSocket::new(), ReservedSocket::new());
+        let mut sender_socket = ReservedSocket::new();
+        let mut receiver_socket = ReservedSocket::new();
         let relay = UdpRelay::in_front_of(receiver_socket.address(), faults);
-        let (sender_events, receiver_events) = (Recorder::new(), Recorder::new());
+        let sender_events = Recorder::new();
+        let receiver_events = Recorder::new();
         let (sender, _) =
             sender_socket.start(CLUSTER, SENDER, &test_tls.settings, sender_events.clone());
         let (receiver, _) =

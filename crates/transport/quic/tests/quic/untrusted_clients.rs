@@ -91,7 +91,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(test_tls: TestTls) -> Self {
-        let (mut socket, events) = (ReservedSocket::new(), Recorder::new());
+        let mut socket = ReservedSocket::new();
+        let events = Recorder::new();
         let (transport, _) = socket.start(CLUSTER, ONE, &test_tls.settings, events.clone());
         transport.set_peers(&[Peer { id: TWO, urls: vec!["quic://127.0.0.1:1".to_owned()] }]);
         Self { socket, test_tls, events, transport }
@@ -271,7 +272,8 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
 
 #[test]
 fn certificates_are_checked_on_both_sides() {
-    let (ca, other_ca) = (Authority::new("ours"), Authority::new("another"));
+    let ca = Authority::new("ours");
+    let other_ca = Authority::new("another");
     let fixture = Fixture::new(TestTls::signed_by(&ca, Subject::here("member")));
     let wrong_address = Subject { hosts: &["192.0.2.7"], ..Subject::here("stolen") };
     let self_signed = TestTls::self_signed();
@@ -312,8 +314,8 @@ fn connections_in_both_directions_are_closed_when_the_ca_file_drops_their_ca() {
         let bundle = test_tls.settings.trusted.as_ref().expect("there is a CA file");
         std::fs::write(bundle, Authority::new("another").certificate()).expect("it is writable");
     };
-    let (mut socket, test_tls) =
-        (ReservedSocket::new(), TestTls::signed_by(&ca, Subject::here("dialer")));
+    let mut socket = ReservedSocket::new();
+    let test_tls = TestTls::signed_by(&ca, Subject::here("dialer"));
     let (dialer, _) = socket.start(CLUSTER, TWO, &test_tls.settings, Recorder::new());
     let urls = vec![format!("quic://{}", fixture.socket.address())];
     dialer.set_peers(&[Peer { id: ONE, urls }]);

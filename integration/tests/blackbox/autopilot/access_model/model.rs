@@ -96,7 +96,8 @@ impl AccessModel {
     }
 
     pub(super) fn start_rotation(&mut self, leaked_keys: usize) {
-        (self.phase, self.last_ca) = (RotationPhase::Trusting, self.last_ca + 1);
+        self.phase = RotationPhase::Trusting;
+        self.last_ca += 1;
         self.leaked_keys.insert(self.last_ca, leaked_keys);
     }
 

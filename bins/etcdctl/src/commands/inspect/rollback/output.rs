@@ -83,7 +83,8 @@ impl RollbackPrinter {
         let mut keys_by_action: BTreeMap<&str, u64> = BTreeMap::new();
         plan.for_each(|step| {
             if step.is_write() && step.request_bytes() > self.send_bytes_max {
-                let (key, bytes) = (go::quote(&step.key), step.request_bytes());
+                let key = go::quote(&step.key);
+                let bytes = step.request_bytes();
                 return Err(CliFailure::bad_arguments(format!(
                     "no key was changed: {key} needs a --max-request-bytes of at least {bytes}"
                 )));

@@ -218,8 +218,8 @@ fn open_backup(
     if !BACKUP.is_enabled {
         return Err(BACKUP.missing_error());
     }
-    let (store, cluster) =
-        (with_identities(call, store(call, target.as_bytes())?)?, cluster_client(call)?);
+    let store = with_identities(call, store(call, target.as_bytes())?)?;
+    let cluster = cluster_client(call)?;
     let member_times = call.request(cluster.revision_times())?;
     let last_backup =
         call.flags.is_set("number").then(|| int_flag(call, "number", 1..=i64::MAX)).transpose()?;
@@ -239,8 +239,10 @@ fn open_backup(
             select_revision(call, &store, revision, last_backup)?
         }
     };
-    let (point, revision, is_of_earlier_history, selection) =
-        (selection.point(), selection.revision, selection.is_of_earlier_history, selection.backup);
+    let point = selection.point();
+    let revision = selection.revision;
+    let is_of_earlier_history = selection.is_of_earlier_history;
+    let selection = selection.backup;
 
     // Read any permitted key, to get the cluster ID from the response header.
     let key = if readable_key.is_empty() { Bytes::from_static(&[0]) } else { readable_key.clone() };

@@ -39,7 +39,9 @@ fn next_merge(
 
 #[test]
 fn each_record_is_assumed_to_overwrite_one_older_value() {
-    let (old, middle, new) = ([values(0..20)], [values(0..5), tombstones(5..8)], [values(0..2)]);
+    let old = [values(0..20)];
+    let middle = [values(0..5), tombstones(5..8)];
+    let new = [values(0..2)];
     // The three tombstones and two values of the middle run, and eight values of the old one.
     assert_eq!(garbage_bytes(&[&old, &middle, &new]), 13.0);
     assert_eq!(garbage_bytes(&[&new, &old]), 2.0);

@@ -185,7 +185,8 @@ fn check_target(
     thresholds: &Thresholds,
     report: &mut DoctorReport,
 ) {
-    let (latest, target) = (&evidence.latest, escape(backups.target.as_bytes()));
+    let latest = &evidence.latest;
+    let target = escape(backups.target.as_bytes());
     if let Err(error) = &evidence.timeline {
         report.skip("the timeline of the backups", error);
     }

@@ -32,7 +32,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         report.findings.extend(check_force_flag(evidence));
     }
     for member in &evidence.latest.members {
-        let (label, reason) = (member.label(), member.problem.clone().unwrap_or_default());
+        let label = member.label();
+        let reason = member.problem.clone().unwrap_or_default();
         match member.state {
             MemberState::Down if has_journal => {
                 report.findings.push(journal::member_down_finding(member, &reason))
@@ -192,7 +193,8 @@ fn report_down(
     report: &mut DoctorReport,
 ) {
     let severity = if member.is_learner { Severity::Warning } else { Severity::Critical };
-    let (latest, id) = (&evidence.latest, member.id.to_string());
+    let latest = &evidence.latest;
+    let id = member.id.to_string();
     let connected_peer = latest.member_metrics().find(|(_, metrics)| {
         metrics
             .value_with_label("etcd_network_active_peers", "Remote", &id)

@@ -40,7 +40,9 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
     ];
     for (kind, label_name, limit_name, advice, command) in limits {
         let metric_name = format!("etcdd_{kind}_refusals_total");
-        let (mut members, mut lines, mut is_ongoing) = (Vec::new(), Vec::new(), false);
+        let mut members = Vec::new();
+        let mut lines = Vec::new();
+        let mut is_ongoing = false;
         for (member, metrics) in evidence.latest.member_metrics() {
             let earlier = evidence
                 .first_sample
@@ -55,8 +57,9 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
                 .collect();
             members.extend(nonzero_series.first().map(|_| member));
             for series in nonzero_series {
-                let (member_label, count, value) =
-                    (member.label(), series.value, series.label(label_name));
+                let member_label = member.label();
+                let count = series.value;
+                let value = series.label(label_name);
                 is_ongoing |= label_name == "prefix" && has_full_quota(evidence, value);
                 let suffix = match value {
                     "" => String::new(),

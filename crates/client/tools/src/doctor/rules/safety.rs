@@ -132,7 +132,9 @@ fn check_expiry(
 /// Reports expiring certificates of one `kind` (`ca`, `member` or `user`), using the counts in the
 /// members' metrics. Most of these certificates are not visible in a TLS handshake.
 fn check_reported_expiry(latest: &ClusterSample, kind: &str) -> Option<Finding> {
-    let (mut members, mut lines, mut severity) = (Vec::new(), Vec::new(), Severity::Warning);
+    let mut members = Vec::new();
+    let mut lines = Vec::new();
+    let mut severity = Severity::Warning;
     for (member, metrics) in latest.member_metrics() {
         let value = |name: &str| metrics.value_with_label(name, "kind", kind);
         let Some(count) = value("etcdd_certificates_expiring").filter(|expiring| *expiring > 0.0)
@@ -231,7 +233,8 @@ fn check_audit_log(latest: &ClusterSample) -> Option<Finding> {
 }
 
 fn check_peer_tls(latest: &ClusterSample) -> Option<Finding> {
-    let (mut members, mut lines) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut lines = Vec::new();
     for member in &latest.members {
         if let Some(url) = member.peer_urls.iter().find(|url| url.starts_with("http://")) {
             lines.push(format!("{} has the peer URL {url}", member.label()));
@@ -240,7 +243,8 @@ fn check_peer_tls(latest: &ClusterSample) -> Option<Finding> {
     }
     let flags = "--peer-cert-file=FILE --peer-key-file=FILE --peer-trusted-ca-file=FILE \
                  --peer-client-cert-auth";
-    let (member, restart_with_certificates) = (*members.first()?, restart_command(latest, flags));
+    let member = *members.first()?;
+    let restart_with_certificates = restart_command(latest, flags);
     let url = member.peer_urls.iter().find_map(|url| url.strip_prefix("http://"))?;
     let url = shell_quote(&escape(format!("https://{url}").as_bytes()));
     let listen_flag = "--listen-peer-urls=https://ADDRESS:PORT";

@@ -67,7 +67,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         thresholds,
         report,
     );
-    let (mut disks, mut members_without_metric) = (Vec::new(), Vec::new());
+    let mut disks = Vec::new();
+    let mut members_without_metric = Vec::new();
     for (member, _) in latest.member_metrics() {
         match disk_headroom(evidence, member, thresholds) {
             Some(disk) => disks.push(disk),
@@ -145,7 +146,8 @@ fn no_space_remedy(evidence: &Evidence) -> (String, String) {
 
 fn alarm_finding(evidence: &Evidence, alarm: &Alarm) -> Option<Finding> {
     let latest = &evidence.latest;
-    let (id, member) = (alarm.member, latest.member(alarm.member));
+    let id = alarm.member;
+    let member = latest.member(alarm.member);
     let (no_space_advice, no_space_command) = no_space_remedy(evidence);
     let (check, effect, advice, command) = match alarm.kind.as_str() {
         "NOSPACE" => (
@@ -199,9 +201,11 @@ fn quota_headroom<'a>(
     thresholds: &Thresholds,
 ) -> Option<Headroom<'a>> {
     let status = member.status.as_ref()?;
-    let (quota, used) = (status.quota_bytes?, quota_usage_bytes(member, status));
+    let quota = status.quota_bytes?;
+    let used = quota_usage_bytes(member, status);
     let percent = used.saturating_mul(100) / quota;
-    let (used_text, quota_text) = (format_size(used), format_size(quota));
+    let used_text = format_size(used);
+    let quota_text = format_size(quota);
     Some(Headroom {
         member,
         free_bytes: quota.saturating_sub(used),
@@ -290,8 +294,8 @@ fn check_history(evidence: &Evidence, thresholds: &Thresholds, report: &mut Doct
     let retention = |member: &SampledMember| evidence.setting(member, "auto-compaction-retention");
     let is_positive = |text: String| text.contains(|digit: char| ('1'..='9').contains(&digit));
     let Some(compacted) = compacted_revision(latest) else { return };
-    let (newest, retained) =
-        (newest_revision(latest), newest_revision(latest).saturating_sub(compacted));
+    let newest = newest_revision(latest);
+    let retained = newest_revision(latest).saturating_sub(compacted);
     let is_long = retained >= thresholds.history_revisions && retained > compacted;
     if !is_long || latest.members.iter().filter_map(retention).any(is_positive) {
         return;

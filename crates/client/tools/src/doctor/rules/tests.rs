@@ -87,8 +87,10 @@ fn status(member: &mut SampledMember) -> &mut MemberStatus {
 }
 
 fn stop(member: &mut SampledMember, state: MemberState) {
-    (member.state, member.status, member.metrics, member.clock_offset_ms) =
-        (state, None, None, None);
+    member.state = state;
+    member.status = None;
+    member.metrics = None;
+    member.clock_offset_ms = None;
 }
 
 fn evaluate(evidence: Evidence) -> DoctorReport {

@@ -68,7 +68,8 @@ fn check_leader_changes(evidence: &Evidence, thresholds: &Thresholds) -> Option<
             format!("{changes} in {}", format_seconds(uptime_s)),
         ))
     };
-    let (mut members, mut lines) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut lines = Vec::new();
     for (member, metrics) in evidence.latest.member_metrics() {
         let Some((rate, description)) = hourly_rate(member, metrics) else { continue };
         if rate >= thresholds.leader_changes.max(1) as f64 {
@@ -136,14 +137,18 @@ fn check_round_trips(
     let heartbeat = heartbeat_interval(evidence, member);
     let limit = thresholds.round_trip_time.unwrap_or(heartbeat);
     let round_trips_by_peer = metrics.round_trips();
-    let (mut peers, mut lines, mut slowest_ms) = (Vec::new(), Vec::new(), 0.0_f64);
+    let mut peers = Vec::new();
+    let mut lines = Vec::new();
+    let mut slowest_ms = 0.0_f64;
     // Iterate over the member list, because the metrics also include removed members. A member that
     // is down has its own finding.
     for peer in evidence.latest.members.iter().filter(|peer| peer.state != MemberState::Down) {
         let Some(trips) = round_trips_by_peer.get(&peer.id.to_string()) else { continue };
-        let (slow, count) = (trips.count_above(limit.as_secs_f64()), trips.count);
+        let slow = trips.count_above(limit.as_secs_f64());
+        let count = trips.count;
         if slow >= SLOW_ROUND_TRIPS_MIN && slow >= count.div_ceil(2) {
-            let (label, limit) = (peer.label(), format_duration(limit));
+            let label = peer.label();
+            let limit = format_duration(limit);
             lines.push(format!("{slow} of {count} round trips to {label} took more than {limit}"));
             lines.push(describe_mean(trips, heartbeat));
             slowest_ms = slowest_ms.max(trips.mean_ms());
@@ -177,8 +182,9 @@ fn check_clock_skew(latest: &ClusterSample, thresholds: &Thresholds) -> Option<F
     let (behind, lowest) = offsets().min_by_key(|(_, bounds)| *bounds.end())?;
     let skew = Duration::from_millis((highest.start() - lowest.end()).try_into().ok()?);
     (skew > thresholds.clock_skew).then(|| {
-        let (ahead_label, behind_label, skew) =
-            (ahead.label(), behind.label(), format_duration(skew));
+        let ahead_label = ahead.label();
+        let behind_label = behind.label();
+        let skew = format_duration(skew);
         Finding::new(Check::ClockSkew, Severity::Warning, "the clocks of the members differ")
             .with_members([ahead, behind])
             .with_evidence([format!("{ahead_label} is at least {skew} ahead of {behind_label}")])
@@ -195,7 +201,8 @@ fn heartbeat_interval(evidence: &Evidence, member: &SampledMember) -> Duration {
 }
 
 fn describe_mean(durations: &DurationHistogram, heartbeat: Duration) -> String {
-    let (mean_ms, heartbeat) = (durations.mean_ms(), format_duration(heartbeat));
+    let mean_ms = durations.mean_ms();
+    let heartbeat = format_duration(heartbeat);
     format!("the mean is {mean_ms:.1}ms, and the heartbeat interval is {heartbeat}")
 }
 

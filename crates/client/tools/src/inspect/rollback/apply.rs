@@ -78,8 +78,10 @@ impl RollbackPlan {
         client: &'a Client,
         txn_ops_max: NonZero<usize>,
     ) -> Result<Rollback<'a>, RollbackError> {
-        let (is_atomic, order) = (self.non_kubernetes_writes_fit(txn_ops_max), self.order);
-        let (steps, txn_ops_max) = (self.all_steps()?, txn_ops_max.get());
+        let is_atomic = self.non_kubernetes_writes_fit(txn_ops_max);
+        let order = self.order;
+        let steps = self.all_steps()?;
+        let txn_ops_max = txn_ops_max.get();
         let mut rollback = Rollback {
             client,
             steps,
@@ -108,7 +110,8 @@ impl Rollback<'_> {
         if self.next_write.is_none() {
             return Ok(None);
         }
-        let (mut pending, mut batch) = (vec![self.read_batch()?], RollbackBatch::default());
+        let mut pending = vec![self.read_batch()?];
+        let mut batch = RollbackBatch::default();
         while let Some(mut steps) = pending.pop() {
             match self.write(&mut steps, &mut batch).await {
                 Ok(()) => {}
@@ -140,7 +143,8 @@ impl Rollback<'_> {
 
     /// Reads as many writes as fit in one transaction. A Kubernetes object gets its own batch.
     fn read_batch(&mut self) -> Result<Vec<PlanStep>, RollbackError> {
-        let (mut steps, mut bytes) = (Vec::new(), 0);
+        let mut steps = Vec::new();
+        let mut bytes = 0;
         while let Some(step) = self.next_write.take_if(|step| {
             let fits =
                 steps.len() < self.txn_ops_max && bytes + step.request_bytes() <= TXN_BYTES_MAX;
@@ -161,8 +165,8 @@ impl Rollback<'_> {
     /// and each pass reads the whole plan again.
     fn read_next_write(&mut self) -> Result<Option<PlanStep>, RollbackError> {
         while self.read_position < self.order.end() {
-            let (position, index) =
-                (self.read_position, self.read_position % self.order.step_count);
+            let position = self.read_position;
+            let index = self.read_position % self.order.step_count;
             if index == 0 {
                 self.steps.rewind_to_steps()?;
             }
@@ -192,7 +196,8 @@ impl Rollback<'_> {
                 batch.outcomes.extend(steps.drain(..).map(|step| (step, KeyOutcome::Written)));
                 break;
             }
-            let (mut reads, mut index) = (response.responses.into_iter(), 0);
+            let mut reads = response.responses.into_iter();
+            let mut index = 0;
             let attempted = steps.len();
             while let Some(step) = steps.get(index) {
                 if let Some(Response::ResponseRange(read)) = reads.next().and_then(|op| op.response)

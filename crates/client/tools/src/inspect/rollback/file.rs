@@ -125,7 +125,8 @@ impl PlanWriter {
 impl PlanReader<'_> {
     /// Returns the next message, or `None` at the empty frame that ends the file.
     pub(super) fn next<M: Message + Default>(&mut self) -> Result<Option<M>, RollbackError> {
-        let (length, checksum) = (self.read_u64()?, self.read_u64()?);
+        let length = self.read_u64()?;
+        let checksum = self.read_u64()?;
         let bytes = self.read_bytes(length)?;
         if bytes.len() as u64 != length
             || xxh3_64_with_seed(&bytes, self.seed.unwrap_or(0)) != checksum
@@ -184,7 +185,8 @@ mod tests {
 
     #[test]
     fn a_missing_repeated_or_misplaced_frame_is_detected() -> Result<(), RollbackError> {
-        let (mut writer, mut bytes) = (PlanWriter::new(&"h".to_owned())?, Vec::new());
+        let mut writer = PlanWriter::new(&"h".to_owned())?;
+        let mut bytes = Vec::new();
         writer.push(&"a".to_owned())?;
         writer.push(&"b".to_owned())?;
         writer.finish()?.reader_from_start()?.input.read_to_end(&mut bytes)?;
@@ -203,7 +205,8 @@ mod tests {
 
     #[test]
     fn every_truncation_and_every_flipped_bit_is_detected() -> Result<(), RollbackError> {
-        let (mut writer, mut bytes) = (PlanWriter::new(&"header".to_owned())?, Vec::new());
+        let mut writer = PlanWriter::new(&"header".to_owned())?;
+        let mut bytes = Vec::new();
         writer.push(&"step".to_owned())?;
         writer.finish()?.reader_from_start()?.input.read_to_end(&mut bytes)?;
         assert_eq!(read_all(&bytes)?, ["header", "step"]);

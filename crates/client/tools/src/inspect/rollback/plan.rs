@@ -180,7 +180,8 @@ impl RollbackPlan {
         prefixes: &[Bytes],
         options: PlanOptions,
     ) -> Result<Self, RollbackError> {
-        let (mut prefixes, is_exact) = (prefixes.to_vec(), current.scope == KeyScope::Exact);
+        let mut prefixes = prefixes.to_vec();
+        let is_exact = current.scope == KeyScope::Exact;
         prefixes.sort();
         prefixes
             .dedup_by(|next, previous| next == previous || !is_exact && next.starts_with(previous));
@@ -222,11 +223,13 @@ impl RollbackPlan {
     pub async fn load(path: &Path, client: &Client) -> Result<Self, RollbackError> {
         let mut plan =
             Self::from_file(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
-        let (view, revision) = (plan.current_view(client).await?, plan.revision());
+        let view = plan.current_view(client).await?;
+        let revision = plan.revision();
         // etcd has no timeline to compare, and reuses revisions after a restore. To detect a
         // restored etcd, check the records: any record that was last modified before the plan was
         // made must equal the plan's copy.
-        let (mut records, mut steps) = (OrderedLookup::new(&view, &plan.header), plan.all_steps()?);
+        let mut records = OrderedLookup::new(&view, &plan.header);
+        let mut steps = plan.all_steps()?;
         while let Some(step) = steps.next::<PlanStep>()? {
             let live_record = records.find(&step.key).await?;
             let predates_plan =
@@ -283,7 +286,8 @@ impl RollbackPlan {
         mut visit: impl FnMut(PlanStep) -> Result<(), E>,
     ) -> Result<(), E> {
         let view = self.current_view(client).await?;
-        let (mut records, order) = (OrderedLookup::new(&view, &self.header), self.order);
+        let mut records = OrderedLookup::new(&view, &self.header);
+        let order = self.order;
         let mut steps = self.all_steps()?;
         for index in 0..order.step_count {
             let step: PlanStep = steps.next()?.ok_or(RollbackError::Damaged)?;
@@ -340,7 +344,8 @@ impl RollbackPlan {
         &mut self,
         mut visit: impl FnMut(PlanStep) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (order, mut steps) = (self.order, self.all_steps()?);
+        let order = self.order;
+        let mut steps = self.all_steps()?;
         for index in 0..order.step_count {
             let step: PlanStep = steps.next()?.ok_or(RollbackError::Damaged)?;
             if order.position(index, step.pass()) >= steps.finished_position {
@@ -366,7 +371,8 @@ impl RollbackPlan {
             ..self.header.clone()
         };
         let mut planner = Planner::new(client, &header, options)?;
-        let (mut records, mut steps) = (OrderedLookup::new(&view, &header), self.all_steps()?);
+        let mut records = OrderedLookup::new(&view, &header);
+        let mut steps = self.all_steps()?;
         while let Some(step) = steps.next()? {
             let Some(step) = convert(step) else { continue };
             let current = records.find(&step.key).await?;
@@ -400,7 +406,9 @@ impl RollbackPlan {
             order.step_count += 1;
         }
         drop(frames);
-        let (mut writes, mut kubernetes_objects, mut request_bytes) = (0, 0, 0);
+        let mut writes = 0;
+        let mut kubernetes_objects = 0;
+        let mut request_bytes = 0;
         let mut plan = Self { header, file, order, writes, kubernetes_objects, request_bytes };
         plan.for_each::<RollbackError>(|step| {
             writes += u64::from(step.is_write());

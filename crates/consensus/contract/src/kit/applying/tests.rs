@@ -33,7 +33,8 @@ fn entries_that_are_read_beyond_the_request_are_not_applied() {
     let log = uncached_log();
     let mut progress = ApplyProgress::new(Index(1));
     let request = progress.next(Index(3), &log, 1 << 20);
-    let (first, last) = (Index(2), Index(3));
+    let first = Index(2);
+    let last = Index(3);
     assert_eq!(request, Some(Effect::ReadLog { first, last, bytes_max: 1 << 20 }));
     assert_eq!(progress.next(Index(3), &log, 1 << 20), None, "one read at a time");
     let handed = progress.read(Index(2), &entries(2, 5));

@@ -29,7 +29,9 @@ impl Limits {
         let mut quota = PrefixQuota::new(quota.prefix.clone(), quota.bytes_max, quota.keys_max);
         if self.find(&quota.prefix).is_err() {
             let QuotaUsage { keys, bytes } = Self::count_usage(reader, &quota)?;
-            (quota.keys, quota.bytes, quota.counted_at) = (keys, bytes, reader.newest().0);
+            quota.keys = keys;
+            quota.bytes = bytes;
+            quota.counted_at = reader.newest().0;
         }
         Ok(quota)
     }
@@ -58,8 +60,8 @@ fn catch_up_count(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<Quo
     if counted_at.0 <= 0 || reader.resolve(counted_at).is_err() {
         return Ok(None);
     }
-    let (first, last) =
-        (RevisionKey::first(counted_at.next()), RevisionKey::last(reader.newest().next()));
+    let first = RevisionKey::first(counted_at.next());
+    let last = RevisionKey::last(reader.newest().next());
     let mut changed = BTreeSet::new();
     reader.each_change(first..=last, &mut |change| {
         if change.key().starts_with(&quota.prefix) {

@@ -33,7 +33,8 @@ pub(super) fn load_from_etcd(
     minor: u16,
 ) -> Result<World, Fault> {
     let engine = || MemBackend::open(&MemDisk::new()).unwrap();
-    let (members, v2) = (&source.published().members, source.published().v2_content()?);
+    let members = &source.published().members;
+    let v2 = source.published().v2_content()?;
     let state = MixedClusterState {
         v2: read_store(&write_store(members, None, &v2)).unwrap().v2,
         members: Members::clone(members),
@@ -41,7 +42,8 @@ pub(super) fn load_from_etcd(
         version: Some(Version::etcd(minor)),
         mixed_version: Version::etcd(4),
     };
-    let (into, mut order) = (engine(), Vec::new());
+    let into = engine();
+    let mut order = Vec::new();
     stream_from_etcd(&file(buckets), &engine(), &state, &mut |records| {
         while let Some((table, key, _)) = records.next()? {
             order.push((table.id, key));
@@ -63,7 +65,8 @@ fn a_mixed_cluster_state_round_trips_through_etcds_format() {
         original.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
         let copy = load_from_etcd(&dumped(&original), &original, 6).unwrap();
         assert_equal(&original, &copy);
-        let (one, other) = (original.published(), copy.published());
+        let one = original.published();
+        let other = copy.published();
         assert_eq!(read::hash_all(one), read::hash_all(other));
         assert_eq!((one.applied, one.downgrade), (other.applied, other.downgrade));
         assert_eq!(one.is_compacting(), other.is_compacting());
@@ -108,7 +111,8 @@ fn a_file_that_would_diverge_from_etcd_is_refused() {
     let intact = dumped(&world);
     assert!(load_from_etcd(&intact, &world, 5).unwrap().published().auth.is_enabled());
     assert!(error(&intact, 4).contains("authentication"));
-    let (mut bumped, mut damaged) = (intact.clone(), intact);
+    let mut bumped = intact.clone();
+    let mut damaged = intact;
     let (key, length) = RevisionKey::first(Revision(1000)).etcd_key(false);
     let record = (Bytes::copy_from_slice(&key[..length]), Bytes::new());
     bumped.entry(KEY.into()).or_default().push(record);

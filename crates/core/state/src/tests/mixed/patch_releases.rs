@@ -78,7 +78,8 @@ fn an_alarm_is_a_risk_after_the_other_alarm_is_raised_or_cleared() {
     let write = || put_command(put("a", "1"));
     let delete_command = || Command { delete_range: Some(delete("a", "")), ..Command::default() };
     for minor in [5, 6] {
-        let (mut world, expected) = (mixed(minor), &rule[..usize::from(minor == 5)]);
+        let mut world = mixed(minor);
+        let expected = &rule[..usize::from(minor == 5)];
         world.run(write()).unwrap();
         world.raise_alarm(AlarmType::Corrupt);
         assert!(risky_rules(&mut world, "", delete_command()).is_empty());

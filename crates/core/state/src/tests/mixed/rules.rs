@@ -74,7 +74,8 @@ fn v2_requests_set_member_attributes_and_the_cluster_version() {
 fn a_member_goes_out_of_service_at_an_entry_that_it_cannot_apply_as_etcd_does() {
     let mut plain = Command::default();
     let request = plain.auth_user_add.get_or_insert_default();
-    (request.name, request.password) = ("ann".into(), "secret".repeat(13));
+    request.name = "ann".into();
+    request.password = "secret".repeat(13);
     let entries = [
         v2_request("PUT", "/0/other", "secret"),
         v2_request("POST", &["/1", &"/a".repeat(v2::DEPTH_MAX)].concat(), "secret"),
@@ -109,11 +110,14 @@ fn a_member_goes_out_of_service_at_an_entry_that_it_cannot_apply_as_etcd_does() 
 
 #[test]
 fn a_plaintext_password_gets_the_same_hash_on_each_member() {
-    let (mut add, mut change) = (Command::default(), Command::default());
+    let mut add = Command::default();
+    let mut change = Command::default();
     let request = add.auth_user_add.get_or_insert_default();
-    (request.name, request.password) = ("ann".into(), "secret".into());
+    request.name = "ann".into();
+    request.password = "secret".into();
     change.auth_user_change_password.get_or_insert_default().name = "ann".into();
-    let (mut one, mut other) = (mixed(4), mixed(4));
+    let mut one = mixed(4);
+    let mut other = mixed(4);
     for (command, password, revision) in [(add, "secret", 2), (change, "", 3)] {
         assert!(one.published().admits_proposal(&command.encode_to_vec().into()));
         for world in [&mut one, &mut other] {
@@ -172,7 +176,8 @@ fn a_login_returns_a_token_with_the_previous_index_and_accepts_both_indexes() {
     let mut world = mixed_with_auth(5);
     let mut log_in = Command::default();
     let request = log_in.authenticate.get_or_insert_default();
-    (request.name, request.simple_token) = ("ann".into(), "abc".into());
+    request.name = "ann".into();
+    request.simple_token = "abc".into();
     let mut applied = world.apply_from_etcd(log_in).unwrap();
     let granted = |token: &str| TokenChange::Granted { user: "ann".into(), token: token.into() };
     assert_eq!(applied.token_changes, [granted("abc.9"), granted("abc.8")]);
@@ -182,7 +187,8 @@ fn a_login_returns_a_token_with_the_previous_index_and_accepts_both_indexes() {
 
 #[test]
 fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_state() {
-    let (mut joiner, mut unseeded) = (seeded(5), World::new());
+    let mut joiner = seeded(5);
+    let mut unseeded = World::new();
     for (minor, reported) in [(4, 5), (5, 5), (6, 6)] {
         for world in [&mut joiner, &mut unseeded] {
             world.run_from_etcd(set_etcd_version(minor)).unwrap();
@@ -201,7 +207,9 @@ fn a_member_that_replays_old_versions_keeps_its_open_version_and_gets_the_same_s
 
 #[test]
 fn a_mixed_cluster_forbids_proposals_that_etcd_cannot_apply() {
-    let (etcdd_only, mut oldest, newer) = (World::new(), mixed(4), mixed(5));
+    let etcdd_only = World::new();
+    let mut oldest = mixed(4);
+    let newer = mixed(5);
     let cases = [
         (v2_command(&set("/k", "v")), Forbidden::V2Api, true),
         (downgrade_to(None), Forbidden::Downgrade, true),
@@ -231,7 +239,9 @@ fn a_mixed_cluster_forbids_proposals_that_etcd_cannot_apply() {
 
 #[test]
 fn commands_are_encoded_for_the_clusters_etcd_version() {
-    let (etcdd_only, mut oldest, newer) = (World::new(), mixed(4), mixed(5));
+    let etcdd_only = World::new();
+    let mut oldest = mixed(4);
+    let newer = mixed(5);
     let add = user_add("ann");
     assert_eq!(etcdd_only.published().encode(&add), encode(&add));
     assert_eq!(newer.published().level_for(&add), Ok(Ok(Level::FIRST)));
@@ -257,7 +267,8 @@ fn commands_are_encoded_for_the_clusters_etcd_version() {
 
 #[test]
 fn an_admitted_proposal_never_halts_a_member() {
-    let (mut world, mut random) = (mixed(4), Rng::with_seed(1));
+    let mut world = mixed(4);
+    let mut random = Rng::with_seed(1);
     let samples = [
         v2_request("PUT", "/0/members/ab/attributes", r#"{"name":"one"}"#),
         v2_request("PUT", "/0/version", "3.4.0"),

@@ -31,7 +31,8 @@ fn etcdd_only() -> World {
 /// Asserts that exactly one obstacle, containing `text`, prevents reopening the cluster for etcd
 /// `3.minor`.
 fn assert_reopen_blocked(world: &mut World, minor: u16, text: &str) {
-    let (version, level) = (Version::etcd(minor), world.published().level);
+    let version = Version::etcd(minor);
+    let level = world.published().level;
     let obstacles = world.published().obstacles_to_reopen(version).unwrap();
     assert!(obstacles.len() == 1 && obstacles[0].contains(text), "{obstacles:?}");
     assert_eq!(
@@ -43,7 +44,8 @@ fn assert_reopen_blocked(world: &mut World, minor: u16, text: &str) {
 
 #[test]
 fn finish_and_reopen_are_encoded_as_alarm_requests_without_the_level_marker() {
-    let (members, version) = (Members::default(), Version::etcd(5));
+    let members = Members::default();
+    let version = Version::etcd(5);
     for (command, expected) in [
         (ClusterTransition::Finish.command(&members), ClusterTransition::Finish),
         (ClusterTransition::Reopen(version).command(&members), ClusterTransition::Reopen(version)),
@@ -117,7 +119,8 @@ fn a_checkpoint_proposed_before_reopening_is_ignored_but_one_from_etcd_applies()
 #[test]
 fn reopen_and_finish_survive_crashes() {
     for survivors in [0, 1, usize::MAX] {
-        let (mut world, version) = (etcdd_only(), Version::etcd(5));
+        let mut world = etcdd_only();
+        let version = Version::etcd(5);
         let members = Members::clone(&world.published().members);
         assert_eq!(
             world.run(ClusterTransition::Finish.command(&members)),

@@ -22,7 +22,9 @@ use crate::{Command, Halt, Level, MemberChange, Outcome, Version, read};
 const EXPIRY_NS: i64 = 1_800_000_000_000_000_001;
 
 fn request(method: &str, path: &str, value: &str) -> V2Request {
-    let (method, path, value) = (method.into(), bytes(path), bytes(value));
+    let method = method.into();
+    let path = bytes(path);
+    let value = bytes(value);
     V2Request { method, path, value, ..V2Request::default() }
 }
 
@@ -127,7 +129,8 @@ fn upgrading_to_3_6_drops_the_v2_store() {
 
 #[test]
 fn reopening_for_etcd_3_5_keeps_v2_keys_if_json_can_hold_them() {
-    let (mut world, version) = (World::new(), Version::etcd(5));
+    let mut world = World::new();
+    let version = Version::etcd(5);
     world.change(&MemberChange::Add(member(1, &url(1)))).unwrap();
     world.raise_level(Level::MIGRATION);
     let mut binary = Request::new(v2::Method::Put, &Path::key(b"/k"));

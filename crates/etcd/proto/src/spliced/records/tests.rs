@@ -50,7 +50,8 @@ fn assert_records(expected: &[Bytes], records: &Records) {
 fn the_encoding_matches_prost() {
     let mut random = fastrand::Rng::with_seed(1);
     for round in 0..300 {
-        let (mut expected, mut records) = (Vec::new(), Records::default());
+        let mut expected = Vec::new();
+        let mut records = Records::default();
         for _ in 0..round % 40 {
             // Most records are small, so that many share a chunk.
             let length = match random.usize(..8) {

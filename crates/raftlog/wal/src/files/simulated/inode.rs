@@ -146,7 +146,8 @@ impl Sector {
 
     /// Damages a byte by flipping bits.
     fn flip_bits(&mut self, bits: u8, at: usize) {
-        let (mut actual, intended) = (self.actual, *self.intended());
+        let mut actual = self.actual;
+        let intended = *self.intended();
         actual[at] ^= bits;
         *self = Self::new(actual, intended);
     }
@@ -159,7 +160,8 @@ impl FileData {
         if offset >= self.len {
             return false;
         }
-        let (sector, sector_offset) = (sector_of(offset), offset_in_sector(offset));
+        let sector = sector_of(offset);
+        let sector_offset = offset_in_sector(offset);
         self.durable.entry(sector).or_insert_with(Sector::zeros);
         for layer in self.layers_mut() {
             if let Some(content) = layer.get_mut(&sector) {
@@ -205,22 +207,26 @@ impl FileData {
 
     pub(super) fn read(&self, buffer: &mut [u8], offset: u64) -> usize {
         let end = self.len.min(offset + buffer.len() as u64);
-        let (mut at, mut bytes_read) = (offset, 0);
+        let mut at = offset;
+        let mut bytes_read = 0;
         while at < end {
             let sector_offset = offset_in_sector(at);
             let chunk_len = (SECTOR_BYTES - sector_offset as u64).min(end - at) as usize;
             let content = self.sector(sector_of(at));
             buffer[bytes_read..bytes_read + chunk_len]
                 .copy_from_slice(&content.actual[sector_offset..sector_offset + chunk_len]);
-            (at, bytes_read) = (at + chunk_len as u64, bytes_read + chunk_len);
+            at += chunk_len as u64;
+            bytes_read += chunk_len;
         }
         bytes_read
     }
 
     pub(super) fn write(&mut self, bytes: &[u8], offset: u64, random: &mut DiskRng) {
-        let (mut at, mut rest) = (offset, bytes);
+        let mut at = offset;
+        let mut rest = bytes;
         while !rest.is_empty() {
-            let (sector, sector_offset) = (at / SECTOR_BYTES, offset_in_sector(at));
+            let sector = at / SECTOR_BYTES;
+            let sector_offset = offset_in_sector(at);
             let chunk_len = (SECTOR_BYTES as usize - sector_offset).min(rest.len());
             let mut content = self.sector(sector);
             content.write(&rest[..chunk_len], sector_offset);
@@ -230,7 +236,8 @@ impl FileData {
             if let Some(old_content) = old_content.filter(|_| random.below(4) == 0) {
                 self.durable.insert(sector, old_content);
             }
-            (at, rest) = (at + chunk_len as u64, &rest[chunk_len..]);
+            at += chunk_len as u64;
+            rest = &rest[chunk_len..];
         }
         self.len = self.len.max(at);
     }
@@ -316,7 +323,8 @@ impl FileData {
     }
 
     pub(super) fn crash(&mut self, random: &mut DiskRng, hidden_failures: &mut HiddenFailures) {
-        let (unsynced, durable_len) = (self.dirty.len(), self.durable_len);
+        let unsynced = self.dirty.len();
+        let durable_len = self.durable_len;
         self.persist_random_subset(random);
         hidden_failures.writes_lost += u64::from(unsynced > 0 && self.dirty.len() == unsynced);
         hidden_failures.writes_torn +=

@@ -47,7 +47,8 @@ fn an_unsupported_directory_fsync_is_not_an_error() {
 #[test]
 fn only_a_removed_file_without_another_link_is_truncated_when_it_is_dropped() -> io::Result<()> {
     const BYTES: u64 = 1 << 20;
-    let (dir, files) = (tempfile::tempdir()?, OsFiles { syncs: FsyncMode::Skipped });
+    let dir = tempfile::tempdir()?;
+    let files = OsFiles { syncs: FsyncMode::Skipped };
     let [linked, sole] = ["linked", "sole"].map(|name| {
         let path = dir.path().join(name);
         let file = files.create(&path)?;
@@ -62,7 +63,8 @@ fn only_a_removed_file_without_another_link_is_truncated_when_it_is_dropped() ->
     // On a nearly full disk, files are freed at once instead.
     let disk = nix::sys::statvfs::statvfs(dir.path())?;
     let is_gradual = disk.blocks_available() * disk.fragment_size() >= 2 << 30;
-    let (sole, expected) = (sole?, if is_gradual { 0 } else { BYTES });
+    let sole = sole?;
+    let expected = if is_gradual { 0 } else { BYTES };
     harness::eventually(harness::WAIT_MAX, "the truncation", || {
         let length = sole.metadata().expect("the file is open").len();
         if length == expected { Ok(()) } else { Err(length) }

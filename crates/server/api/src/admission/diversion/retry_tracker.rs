@@ -131,7 +131,8 @@ mod tests {
     /// Records attempts given as `(time, request hash, timeout)`, and returns the estimated age of
     /// the call at each attempt. All times are in milliseconds.
     fn ages<const N: usize>(attempts: [(u64, u64, Option<u64>); N]) -> [u128; N] {
-        let (mut tracker, start) = (RetryTracker::default(), Instant::now());
+        let mut tracker = RetryTracker::default();
+        let start = Instant::now();
         attempts.map(|(time_ms, hash, timeout)| {
             let attempt =
                 CallAttempt { key: (None, "", hash), timeout: timeout.map(Duration::from_millis) };
@@ -153,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_full_tracker_records_no_new_calls_until_some_expire() {
-        let (mut tracker, now) = (RetryTracker::default(), Instant::now());
+        let mut tracker = RetryTracker::default();
+        let now = Instant::now();
         let attempt = |hash: usize| CallAttempt { key: (None, "", hash as u64), timeout: None };
         assert!((0..TRACKED_CALLS_MAX).all(|hash| tracker.record(attempt(hash), now).is_some()));
         assert_eq!(tracker.record(attempt(TRACKED_CALLS_MAX), now), None);

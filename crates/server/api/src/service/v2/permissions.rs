@@ -215,7 +215,8 @@ async fn role_names(
     let Some(Basic { name, password }) = basic_auth else {
         return role_names_without_password(shared, caller, login);
     };
-    let (passwords, password) = (&shared.logins.passwords, Password::new(password.as_slice()));
+    let passwords = &shared.logins.passwords;
+    let password = Password::new(password.as_slice());
     let user = user(shared, name)?;
     let _permit = shared.login_permit(caller).await?;
     let matches = match &user {
@@ -301,7 +302,8 @@ mod tests {
             ("/dir/../other", Suffix::Name, Scope::Node, false),
         ] {
             let mut query = Query::new(Path::key(key.as_bytes()));
-            (query.suffix, query.scope) = (suffix, scope);
+            query.suffix = suffix;
+            query.scope = scope;
             assert_eq!(permissions.check(V2Access::Read, &query).is_ok(), expected, "{query:?}");
         }
         let enabled = Query::new(Path::auth(ENABLED.as_bytes()));

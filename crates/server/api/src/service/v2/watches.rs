@@ -129,7 +129,8 @@ impl V2Watchers {
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
-        let (read_permits, handle) = (Arc::clone(&self.read_permits), self.shared.handle.clone());
+        let read_permits = Arc::clone(&self.read_permits);
+        let handle = self.shared.handle.clone();
         // Read in a separate task, so that a client that stops polling cannot hold on to a permit.
         // Dropping the `JoinSet` aborts the task.
         let mut task = JoinSet::new();
@@ -153,7 +154,8 @@ impl V2WatchStream {
                     .check(V2Access::Read, query)?;
                 return Ok(Some((event, self)));
             }
-            let (next, index) = (self.cursor.next_index(), &mut self.watchers.index);
+            let next = self.cursor.next_index();
+            let index = &mut self.watchers.index;
             let reached = async move { index.wait_for(|index| *index >= next).await.is_ok() };
             let end_status = tokio::select! {
                 biased;
@@ -169,7 +171,8 @@ impl V2WatchStream {
 
     /// Advances the cursor through the history, up to the next matching event.
     async fn scan_history(&mut self) -> Result<(), Failure> {
-        let (mut cursor, user) = (self.cursor.clone(), self.v3_user.clone());
+        let mut cursor = self.cursor.clone();
+        let user = self.v3_user.clone();
         let shared = &self.watchers.shared;
         let index = shared.keyspace.peek(Published::v2_summary).index;
         let is_nearly_caught_up = index.saturating_sub(cursor.next_index()) < INLINE_EVENTS_MAX;
@@ -181,7 +184,8 @@ impl V2WatchStream {
         } else {
             self.watchers.read_with_permit(poll).await?
         };
-        (self.next_event, self.cursor) = (event?, cursor);
+        self.next_event = event?;
+        self.cursor = cursor;
         Ok(())
     }
 }

@@ -134,12 +134,15 @@ impl WatchEncoder {
     ) -> Result<EncodedChunk, Fault> {
         let Some(source) = self.source(&published.snapshot) else { return Ok(None) };
         let source = &*source;
-        let (mut events, mut chunk_bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut chunk_bytes = 0;
         let is_continuation = self.remaining.0 > 0;
         // This loop collects the chunk's events, and also measures the message. The first chunk
         // must announce the total length of the message, so for that chunk the loop goes on to
         // count the events of the later chunks.
-        let (mut message_events, mut message_bytes, mut fragment) = (0, 0, false);
+        let mut message_events = 0;
+        let mut message_bytes = 0;
+        let mut fragment = false;
         let empty_fragment = || WatchResponse { fragment: true, ..self.envelope.clone() };
         let overhead = if self.delivery.fragment { empty_fragment().encoded_len() } else { 0 };
         let mut next_position = self.next_position;
@@ -165,10 +168,12 @@ impl WatchEncoder {
             if fragment {
                 break;
             }
-            (message_events, message_bytes) = (message_events + 1, message_bytes + field_bytes);
+            message_events += 1;
+            message_bytes += field_bytes;
             if !is_chunk_full {
                 events.push(with_previous(&event.encoded, previous.as_deref()));
-                (chunk_bytes, next_position) = (chunk_bytes + field_bytes, position_after);
+                chunk_bytes += field_bytes;
+                next_position = position_after;
             }
         }
         let (message_events, message_bytes) =
@@ -182,7 +187,8 @@ impl WatchEncoder {
         if events_left == 0 && bytes_left > 0 || events.is_empty() && self.has_more_events() {
             return Ok(None);
         }
-        (self.next_position, self.remaining) = (next_position, (events_left, bytes_left));
+        self.next_position = next_position;
+        self.remaining = (events_left, bytes_left);
         let chunk = if is_continuation {
             WatchChunk::new(WatchResponse { events, ..WatchResponse::default() }, None)
         } else {
@@ -243,8 +249,8 @@ impl WatchEncoder {
         self.delivery.picked.iter().enumerate().skip(current_revision_index).flat_map(
             move |(revision_index, revision_events)| {
                 let first = if revision_index == current_revision_index { events_done } else { 0 };
-                let (revision, events) =
-                    (revision_events.changes.revision, revision_events.events_from(first));
+                let revision = revision_events.changes.revision;
+                let events = revision_events.events_from(first);
                 events.zip(first + 1..).map(move |(event, next)| {
                     ((revision_index, next), revision, Cow::Borrowed(event))
                 })

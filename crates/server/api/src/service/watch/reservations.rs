@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn a_watcher_counts_until_it_ends() {
-        let (memory, user) = (Memory::new(512 << 20), Arc::new(()));
+        let memory = Memory::new(512 << 20);
+        let user = Arc::new(());
         let mut reservations = WatcherReservations::default();
         for _ in 0..4 {
             reservations.reserve(&memory, 0, Arc::clone(&user)).unwrap();
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn watchers_leave_memory_for_requests() {
-        let (memory, mut reservations) = (Memory::new(512 << 20), WatcherReservations::default());
+        let memory = Memory::new(512 << 20);
+        let mut reservations = WatcherReservations::default();
         let rejection =
             (0..512).find_map(|_| reservations.reserve(&memory, 1 << 20, ()).err()).unwrap();
         assert_eq!(rejection.code(), Code::ResourceExhausted);

@@ -62,7 +62,8 @@ async fn a_watch_ends_although_its_user_is_soon_created_again() {
     let recreate = async {
         let delete = AuthUserDeleteRequest { name: "ann".into() };
         server.auth().user_delete(with_token(&root, delete)).await.expect("the user exists");
-        let (name, password) = ("ann".into(), "fresh".into());
+        let name = "ann".into();
+        let password = "fresh".into();
         let add = AuthUserAddRequest { name, password, ..Default::default() };
         server.auth().user_add(with_token(&root, add)).await.expect("the name is free");
         let grant = AuthUserGrantRoleRequest { user: "ann".into(), role: "root".into() };
@@ -90,7 +91,8 @@ async fn a_revoked_permission_cancels_only_the_watchers_that_need_it() {
 async fn a_watch_outlives_its_token() {
     let (server, root, ann) = with_auth_enabled().await;
     let mut responses = watch(&server, &caller_with_token(&ann), &["a"]).await;
-    let (name, password) = ("ann".into(), "new".into());
+    let name = "ann".into();
+    let password = "new".into();
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
     server.auth().user_change_password(with_token(&root, change)).await.expect("it is changed");
     let read = server.kv().range(with_token(&ann, get("a", ""))).await;
@@ -124,7 +126,8 @@ async fn enabling_authentication_ends_anonymous_watches_but_not_those_with_a_cer
 #[tokio::test(flavor = "multi_thread")]
 async fn observers_and_lock_waiters_end_with_their_permission() {
     let (server, root, ann) = with_auth_enabled().await;
-    let (services, owner) = (server.api.services(), caller_with_token(&root));
+    let services = server.api.services();
+    let owner = caller_with_token(&root);
     for id in [1, 2] {
         services.lease.lease_grant(&owner, LeaseGrantRequest { ttl: TTL, id }).await.unwrap();
     }

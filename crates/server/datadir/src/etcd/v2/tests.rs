@@ -20,7 +20,9 @@ use crate::{Conversion, Parts, machine};
 const EXPIRY_NS: i64 = 1_800_000_000_000_000_001;
 
 fn request(method: &str, path: &'static str, value: &'static str) -> V2Request {
-    let (method, path, value) = (method.to_owned(), path.into(), value.into());
+    let method = method.to_owned();
+    let path = path.into();
+    let value = value.into();
     V2Request { method, path, value, ..V2Request::default() }
 }
 

@@ -47,7 +47,8 @@ pub(super) fn for_directories(directories: &[PathBuf]) -> Vec<DataDisk> {
             continue;
         }
         devices.push(device);
-        let (reserve, path) = (directory.join(RESERVE_FILE_NAME), directory.clone());
+        let reserve = directory.join(RESERVE_FILE_NAME);
+        let path = directory.clone();
         disks.push(DataDisk {
             reserve,
             measure: Box::new(move || measure_space(nearest_existing(&path))),
@@ -121,8 +122,8 @@ impl DataDisk {
 
 /// Writes random bytes, which no file system can compress or deduplicate.
 fn write_random(file: &mut File, bytes: u64) -> io::Result<()> {
-    let (mut random, mut block) =
-        (fastrand::Rng::with_seed(hosting::entropy()), vec![0; FILL_BYTES]);
+    let mut random = fastrand::Rng::with_seed(hosting::entropy());
+    let mut block = vec![0; FILL_BYTES];
     for written in (0..bytes).step_by(FILL_BYTES) {
         block.truncate(usize::try_from(bytes - written).unwrap_or(FILL_BYTES));
         random.fill(&mut block);

@@ -58,8 +58,8 @@ async fn serve(router: Router) -> SocketAddr {
 }
 
 async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watch::Sender<bool>) {
-    let (service, listeners) =
-        (for_all_clients(router), listen_on_free_port().await.with_memory_budget(memory.clone()));
+    let service = for_all_clients(router);
+    let listeners = listen_on_free_port().await.with_memory_budget(memory.clone());
     let address = listeners.address().expect("the socket is bound");
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(listeners.serve_routers(

@@ -44,7 +44,8 @@ pub(super) async fn discover_members(
     config: &Config,
 ) -> Result<BTreeMap<String, Urls>, DiscoveryServiceError> {
     info!("Bootstrapping cluster using v3 discovery.");
-    let (token, urls) = (&config.cluster.discovery_token, &config.peers.advertise_urls);
+    let token = &config.cluster.discovery_token;
+    let urls = &config.peers.advertise_urls;
     let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
     let client = Client::new(config.cluster.discovery_client.clone());
     let session = DiscoverySession {
@@ -126,7 +127,8 @@ impl DiscoverySession {
         let keys = || Keys::prefix(format!("{}/members/", self.root));
         let response =
             self.client.get(Get::new(keys()).sorted(SortBy::Create, Order::Ascending)).await?;
-        let (mut registered, mut own_registration) = (Vec::new(), None);
+        let mut registered = Vec::new();
+        let mut own_registration = None;
         for record in &response.kvs {
             let value = String::from_utf8_lossy(&record.value).trim().to_owned();
             if !value.contains('=') {

@@ -20,7 +20,8 @@ pub(crate) fn shrink(seed: u64, options: Options) -> Option<(Options, Box<Failur
         for smaller in SHRINK_STEPS {
             let Some(smaller) = smaller(&best, &failure) else { continue };
             if let Err(found) = run(seed, &smaller) {
-                (best, failure) = (smaller, found);
+                best = smaller;
+                failure = found;
             }
         }
         for kind in FaultKind::ALL {
@@ -29,7 +30,8 @@ pub(crate) fn shrink(seed: u64, options: Options) -> Option<(Options, Box<Failur
             }
             let smaller = Options { without: best.without.with(kind), ..best };
             if let Err(found) = run(seed, &smaller) {
-                (best, failure) = (smaller, found);
+                best = smaller;
+                failure = found;
             }
         }
         if before == (best.events, best.without, best.clients_max) {

@@ -81,9 +81,11 @@ impl SoakTotals {
 impl Soak {
     /// Runs all seeds and prints the results.
     pub(crate) fn run(&self) -> ExitCode {
-        let (started, cpu_start) = (Instant::now(), cpu_time());
+        let started = Instant::now();
+        let cpu_start = cpu_time();
         let version = ledger::git_version().unwrap_or_else(|| "unknown".into());
-        let (next, total) = (AtomicU64::new(0), Mutex::new(SoakTotals::default()));
+        let next = AtomicU64::new(0);
+        let total = Mutex::new(SoakTotals::default());
         let last_printed = Mutex::new(started);
         let cores = thread::available_parallelism().map_or(1, usize::from);
         thread::scope(|scope| {
@@ -146,7 +148,8 @@ impl Soak {
         }
         *last_printed = Instant::now();
         let total = total.lock();
-        let (seeds, violations) = (total.seeds, total.violations.len());
+        let seeds = total.seeds;
+        let violations = total.violations.len();
         let expected = match self.until {
             SoakLimit::Runs(runs) => elapsed.mul_f64(runs as f64 / seeds.max(1) as f64),
             SoakLimit::Time(span) => span,

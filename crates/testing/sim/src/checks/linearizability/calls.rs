@@ -53,7 +53,8 @@ impl CallRecorder {
     pub(crate) fn record_return(&mut self, ticket: Ticket, outcome: CallOutcome) {
         let now = self.tick();
         if let Some(nth) = self.in_flight.remove(&ticket).filter(|_| !self.is_full) {
-            (self.all[nth].outcome, self.all[nth].returned) = (outcome, Some(now));
+            self.all[nth].outcome = outcome;
+            self.all[nth].returned = Some(now);
         }
     }
 

@@ -111,7 +111,9 @@ impl KeyspaceState {
         operation: &Operation,
         outcome: &CallOutcome,
     ) -> Result<Vec<Self>, usize> {
-        let (mut choices, mut found, mut best) = (BranchChoices::default(), Vec::new(), usize::MAX);
+        let mut choices = BranchChoices::default();
+        let mut found = Vec::new();
+        let mut best = usize::MAX;
         for _ in 0..COMBINATIONS_MAX {
             let mut now = self.clone();
             let done = now.run(operation, outcome, &mut choices);
@@ -505,7 +507,8 @@ pub(super) fn footprints<'a>(calls: impl Iterator<Item = &'a Operation> + Clone)
 
 /// Returns the request and all operations nested in it, from both branches.
 fn flatten(request: &Request) -> Vec<&Request> {
-    let (mut found, mut remaining) = (Vec::new(), vec![request]);
+    let mut found = Vec::new();
+    let mut remaining = vec![request];
     while let Some(one) = remaining.pop() {
         found.push(one);
         if let Request::RequestTxn(txn) = one {

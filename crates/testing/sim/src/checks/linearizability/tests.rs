@@ -102,7 +102,8 @@ fn leased(key: &str, value: &str, lease: i64) -> Operation {
 }
 
 fn range(key: &str, end: &str) -> Operation {
-    let (key, range_end) = (bytes(key), bytes(end));
+    let key = bytes(key);
+    let range_end = bytes(end);
     Operation::Keys(Request::RequestRange(RangeRequest {
         key,
         range_end,
@@ -111,7 +112,8 @@ fn range(key: &str, end: &str) -> Operation {
 }
 
 fn delete(key: &str, end: &str) -> Operation {
-    let (key, range_end) = (bytes(key), bytes(end));
+    let key = bytes(key);
+    let range_end = bytes(end);
     Operation::Keys(Request::RequestDeleteRange(DeleteRangeRequest {
         key,
         range_end,
@@ -128,7 +130,8 @@ fn range_response(found: &[(&str, &str)]) -> Response {
         let record = KeyValue { key: bytes(key), value: bytes(value), ..KeyValue::default() };
         record.encode_to_vec()
     };
-    let (kvs, count) = (found.iter().map(record).collect(), found.len() as i64);
+    let kvs = found.iter().map(record).collect();
+    let count = found.len() as i64;
     Response::ResponseRange(RangeResponse { kvs, count, ..RangeResponse::default() })
 }
 
@@ -142,7 +145,8 @@ fn compare_and_swap(key: &str, then: &str, otherwise: &str) -> Operation {
         range_end: Bytes::new(),
         target_union: Some(TargetUnion::ModRevision(7)),
     };
-    let (success, failure) = (vec![op(then)], vec![op(otherwise)]);
+    let success = vec![op(then)];
+    let failure = vec![op(otherwise)];
     Operation::Keys(Request::RequestTxn(TxnRequest { compare: vec![compare], success, failure }))
 }
 

@@ -66,7 +66,8 @@ fn decode_all_in(
 ) -> Vec<WatchResponse> {
     let [whole, chunked] = [usize::MAX, 1].map(|chunk_bytes| {
         let limits = EncodeLimits { fragment_bytes_max, chunk_bytes };
-        let (mut messages, mut rest) = (Vec::new(), Some(encoder(pending.clone())));
+        let mut messages = Vec::new();
+        let mut rest = Some(encoder(pending.clone()));
         while let Some(encoder) = rest {
             let encoded = encoder.next_chunk(limits, published).expect("memory has no faults");
             let (fields, begins);
@@ -84,7 +85,8 @@ fn decode_all_in(
 }
 
 fn event(kind: EventKind, value: &[u8]) -> Event {
-    let (key, value) = (Bytes::from_static(b"k"), Bytes::copy_from_slice(value));
+    let key = Bytes::from_static(b"k");
+    let value = Bytes::copy_from_slice(value);
     let number = i32::from(kind == EventKind::Delete);
     let kv = Some(mvccpb::KeyValue { key: key.clone(), value, ..Default::default() });
     let encoded = mvccpb::Event { r#type: number, kv, prev_kv: None }.encode_to_vec().into();

@@ -59,7 +59,8 @@ fn directories_on_the_same_disk_share_a_reserve() {
 
 #[test]
 fn a_sparse_reserve_does_not_count_and_a_filled_one_has_no_repeated_block() -> io::Result<()> {
-    let (directory, bytes) = (tempfile::tempdir()?, 2 * FILL_BYTES as u64 + 512);
+    let directory = tempfile::tempdir()?;
+    let bytes = 2 * FILL_BYTES as u64 + 512;
     let disk = for_directories(&[directory.path().to_owned()]).remove(0);
     File::create(&disk.reserve)?.set_len(bytes)?;
     assert_eq!(disk.reserve_bytes(1), 0);

@@ -67,7 +67,9 @@ fn a_reserve_that_is_too_large_shrinks_when_its_space_is_needed() {
 fn reserve_and_level_are_consistent_for_any_free_space() {
     for (total, data) in [(400 * MIB, 0), (400 * MIB, GIB), (2 * GIB, 0), (100 * GIB, GIB)] {
         let limits = SpaceLimits::new(total, SpaceDemand::idle(data));
-        let (mut level, mut reserved, steps) = (Ample, 0, 1000);
+        let mut level = Ample;
+        let mut reserved = 0;
+        let steps = 1000;
         for step in (0..=steps).rev().chain(0..=steps) {
             let unused = (total / steps * step).max(reserved);
             match ReserveAction::choose(limits, unused - reserved, reserved) {

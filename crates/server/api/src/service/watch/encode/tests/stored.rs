@@ -19,12 +19,14 @@ use super::{EncodeLimits, decode_all_in, encoder, machine};
 const STREAM: StreamId = StreamId(1);
 
 fn put(key: &str, value: &str) -> Request {
-    let (key, value) = (key.to_owned().into(), value.to_owned().into());
+    let key = key.to_owned().into();
+    let value = value.to_owned().into();
     Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
 }
 
 fn apply(machine: &mut Machine, command: &Command) -> AppliedBatch {
-    let (index, data) = (machine.published().applied.index.next(), state::encode(command));
+    let index = machine.published().applied.index.next();
+    let data = state::encode(command);
     let entry = Entry { kind: EntryKind::Normal, term: Term(1), index, data };
     machine.apply(Time::ZERO, &[entry]).expect("memory has no faults")
 }
@@ -53,13 +55,18 @@ fn deliveries(
         ("k3", "", false, false),
         ("k33", "", false, false),
     ] {
-        let (key, range_end, filters) =
-            (key.into(), range_end.into(), Filters { puts: false, deletes });
-        let (id, start, previous, progress) = (WatchId(0), Revision(0), true, false);
+        let key = key.into();
+        let range_end = range_end.into();
+        let filters = Filters { puts: false, deletes };
+        let id = WatchId(0);
+        let start = Revision(0);
+        let previous = true;
+        let progress = false;
         let create = Create { id, key, range_end, start, filters, previous, progress, fragment };
         hub.handle(Time::ZERO, Event::Create { stream: STREAM, create });
     }
-    let (key, range_end) = ("k2".into(), "k5".into());
+    let key = "k2".into();
+    let range_end = "k5".into();
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
     let puts = (0..10).map(|number| put(&format!("k{number}"), &value));
     let applied = txn(&mut machine, puts.chain([delete, put("k3", "again"), put("kk", "new")]));
