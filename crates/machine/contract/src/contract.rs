@@ -3,8 +3,7 @@
 //!
 //! The machine's driver passes it a *batch* of committed entries and local requests at a time. The
 //! machine applies the entries in one or more *groups*, and publishes each group to readers before
-//! it applies the next. A [`Marker`] is Raft's snapshot metadata, and a [`Verdict`] says whether a
-//! configuration change was accepted.
+//! it applies the next.
 //!
 //! A state machine calls methods on a context instead of returning effects, for two reasons. The
 //! etcd state machine must send watch events, publish its state and respond to commands in a fixed

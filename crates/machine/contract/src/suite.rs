@@ -1,9 +1,5 @@
 //! The conformance tests that every [`StateMachine`] must pass. Implement [`Subject`], and call
 //! [`run`] from a test.
-//!
-//! A *group* is a run of entries that the machine applies and publishes together. A [`Marker`] is
-//! Raft's snapshot metadata: the last applied position, and the configuration. A [`Verdict`] says
-//! whether a configuration change was accepted.
 
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};

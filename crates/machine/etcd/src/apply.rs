@@ -1,11 +1,9 @@
-//! The state machine that combines etcd's replicated state with the *watch hub*, which tracks all
-//! watchers and routes changes to their streams.
+//! The state machine that combines etcd's replicated state with the watch hub.
 //!
-//! Committed entries are processed in *groups*. Each group is first applied to the storage engine,
+//! Committed entries are processed in groups. Each group is first applied to the storage engine,
 //! and then *published*, which makes it visible to reads and completes its commands.
 //!
-//! The state machine also handles requests from *upkeep*, the background maintenance that checks a
-//! member's data and repairs it by replacing it with a good copy.
+//! The state machine also handles requests from upkeep, which checks and repairs a member's data.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -47,8 +45,8 @@ pub struct EtcdMachine<S> {
     /// The latest term in which this member was the leader.
     term: Term,
     /// Keep-alives whose outcome depends on a pending command, which either revokes the expired
-    /// lease or clears its checkpoint (its replicated remaining TTL). They complete once that
-    /// command is applied, or when this member loses leadership.
+    /// lease or clears its checkpoint. They complete once that command is applied, or when this
+    /// member loses leadership.
     blocked_keep_alives: Vec<(Ticket, LeaseId)>,
     /// The base budget of one compaction step: how many versions and bytes it may process.
     compaction_budget: Budget,

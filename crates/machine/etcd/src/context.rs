@@ -1,8 +1,5 @@
 //! The interface between etcd's state machine and its runtime, which is either the server or the
 //! simulator.
-//!
-//! *Upkeep* is the background maintenance that checks a member's data and repairs it by replacing
-//! it with a good copy. To *publish* a state is to make it visible to reads.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

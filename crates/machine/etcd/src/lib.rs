@@ -7,8 +7,7 @@
 //! ```
 //!
 //! This crate sequences the work on etcd's replicated state: applying entries, notifying watchers,
-//! compaction steps, and requests from *upkeep*, the background maintenance that checks and repairs
-//! a member's data. The *watch hub* tracks all watchers, and routes changes to their streams.
+//! compaction steps, and requests from upkeep.
 //!
 //! The state machine does no I/O of its own outside the storage engine. It calls a
 //! [`MachineContext`] instead, which the `host` crate implements with threads and sockets, and the

@@ -1,5 +1,4 @@
-//! Local requests to a member's state machine, and their responses. Some come from *upkeep*, the
-//! background maintenance that checks and repairs the member's data.
+//! Local requests to a member's state machine, and their responses. Some come from upkeep.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -35,9 +34,8 @@ pub enum MachineRequest {
     /// Stop serving this member's data, because it may be wrong. The string is the reason. See
     /// [`upkeep::Task::LeaveService`].
     LeaveService(TaskId, String),
-    /// Bootstrap the cluster as a mixed cluster (one that etcd members can join) with this etcd
-    /// version. Has no effect if the cluster mode is already decided. See
-    /// [`state::Machine::bootstrap_as_mixed`].
+    /// Bootstrap the cluster as a mixed cluster with this etcd version. Has no effect if the
+    /// cluster mode is already decided. See [`state::Machine::bootstrap_as_mixed`].
     BootstrapAsMixed(state::Version),
     /// Replace the state with its repaired copy. See [`upkeep::Task::ReplaceData`].
     ReplaceData(TaskId),

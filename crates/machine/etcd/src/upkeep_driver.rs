@@ -1,5 +1,4 @@
-//! Connects *upkeep*, the background maintenance that checks and repairs a member's data, to the
-//! request pipeline.
+//! Connects upkeep to the request pipeline.
 //!
 //! A repair builds a good copy of the data while the member keeps applying entries. This module
 //! also replays the Raft log on that copy, so that it catches up before it replaces the member's

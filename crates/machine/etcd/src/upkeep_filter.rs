@@ -1,5 +1,5 @@
-//! Decides whether newly applied entries must be reported to *upkeep*, the background maintenance
-//! that checks and repairs a member. Reporting all of them would wake its thread on every write.
+//! Decides whether newly applied entries must be reported to upkeep. Reporting all of them would
+//! wake its thread on every write.
 
 use alloc::sync::Arc;
 
@@ -9,16 +9,13 @@ use state::{Alarms, Level, Members, Published, Version};
 pub(crate) struct UpkeepTriggers {
     members: Arc<Members>,
     alarms: Arc<Alarms>,
-    /// The cluster version, the downgrade target, and the command level (the set of commands in
-    /// use).
+    /// The cluster version, the downgrade target, and the command level.
     versions: (Option<Version>, Option<Version>, Level),
-    /// The etcd version of a mixed cluster (one that etcd members can join), or `None` in an
-    /// etcdd-only cluster.
+    /// The etcd version of a mixed cluster, or `None` in an etcdd-only cluster.
     mixed_version: Option<Version>,
     /// The version of the autopilot's replicated membership and certificate records.
     registry_version: u64,
-    /// Whether the cluster has a timeline ID yet. That ID distinguishes this history of the data
-    /// from others, such as one restored from a backup.
+    /// Whether the cluster has a timeline ID yet.
     has_timeline_id: bool,
     /// The auth revision, and whether authentication is enabled. Tracked only in a mixed cluster.
     auth_state: Option<(u64, bool)>,

@@ -1,6 +1,4 @@
-//! Writes and reads checkpoints. When the log is in an external database (a *journal*), a
-//! checkpoint is a snapshot of the state that is stored there in numbered chunks. The [`Journal`]
-//! API calls these chunks pieces.
+//! Writes and reads checkpoints, which a [`Journal`] stores in numbered chunks.
 //!
 //! ```text
 //! chunk 0    magic "etcddcp"   version: u8   term: u64   index: u64   auto_leave: u8

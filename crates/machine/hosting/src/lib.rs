@@ -17,8 +17,7 @@
 //!
 //! [`BlockingQueue::serve`] is the main loop of a worker thread. [`Waiters`] holds the requests
 //! that are waiting for responses. A [`SnapshotEncoder`] encodes an outgoing snapshot, and a
-//! [`Spool`] stores an incoming one on disk. When the log is in PostgreSQL (a journal), a snapshot
-//! is stored there as a [`checkpoint`].
+//! [`Spool`] stores an incoming one on disk. A journal stores a snapshot as a [`checkpoint`].
 
 mod blocking;
 pub mod checkpoint;

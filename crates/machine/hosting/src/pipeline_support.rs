@@ -27,8 +27,7 @@ pub fn read_entries(
     }
 }
 
-/// Converts the `node` crate's lane type into the `transport` crate's. A *lane* is an ordered
-/// channel to a peer for one class of messages.
+/// Converts the `node` crate's lane type into the `transport` crate's.
 pub fn transport_lane(lane: node::Lane) -> Lane {
     match lane {
         node::Lane::Heartbeat => Lane::Heartbeat,

@@ -57,7 +57,7 @@ impl<M: BasicMachine> Replica<M> {
     ///
     /// # Panics
     ///
-    /// Panics if the consensus implementation needs a journal (an external log database).
+    /// Panics if the consensus implementation needs a journal.
     pub fn start<C: Consensus + 'static>(
         config: Config,
         machine: M,
@@ -241,8 +241,8 @@ impl<M: BasicMachine> Drop for WithdrawGuard<'_, M> {
     }
 }
 
-/// Opens the spool (the directory for received snapshots), bootstraps a new log, and reconciles the
-/// log with the state machine. Returns the spool, and the state from which consensus starts.
+/// Opens the spool, bootstraps a new log, and reconciles the log with the state machine. Returns
+/// the spool, and the state from which consensus starts.
 fn prepare_storage(
     config: &Config,
     log: &mut Opened,

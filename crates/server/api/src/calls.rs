@@ -18,9 +18,8 @@
 //! | `class write` | optional: the function in [`classify`] that classifies the request |
 //! | `compact(..) -> ..` | the signature of the trait method to implement |
 //!
-//! The classification is used for client failover. An unhealthy member *diverts* the requests that
-//! it cannot serve: it rejects them so that the client retries on another member. A row without
-//! `class` is never diverted in this way.
+//! The classification is used for client failover. An unhealthy member diverts the requests that it
+//! cannot serve. A row without `class` is never diverted in this way.
 //!
 //! Some methods return a *spliced* response, into which key-value records are copied in their
 //! stored protobuf encoding, without being decoded. Each of these methods has a second trait method
@@ -92,8 +91,7 @@ pub(crate) struct RpcTable {
     pub(crate) inspect: InspectService,
     pub(crate) kv: KvService,
     pub(crate) lease: LeaseService,
-    /// The optional services that other crates implement: locks, elections, and the autopilot
-    /// (automatic cluster management).
+    /// The optional services that other crates implement: locks, elections, and the autopilot.
     pub(crate) extensions: Services,
     pub(crate) limits: LimitsService,
     pub(crate) maintenance: MaintenanceService,

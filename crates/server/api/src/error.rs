@@ -3,11 +3,7 @@
 //! Clients recognize errors by their messages, so the messages are part of the API. They match the
 //! `ErrGRPC…` values in etcd's client library.
 //!
-//! Some errors have no counterpart in etcd. They use these terms:
-//!
-//! - A *mixed cluster* can have both etcd and etcdd members, during a migration.
-//! - The *command level* is the set of replicated features that the cluster has enabled.
-//! - The *journal* is an external log, such as PostgreSQL, that a cluster can use instead of Raft.
+//! Some errors have no counterpart in etcd.
 
 use host::{MemberHandle, TimeoutCause};
 use lifecycle::UnavailableReason;

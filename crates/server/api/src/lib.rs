@@ -7,9 +7,8 @@
 //!   responses, and errors with etcd's codes and messages ◄───────────────────────────┘
 //! ```
 //!
-//! A *front end* serves one client protocol, such as gRPC or JSON. An *embedded client* calls the
-//! member from inside the same process. The `host` crate runs the member, and `host::MemberHandle` is the
-//! interface to it.
+//! An *embedded client* calls the member from inside the same process. The `host` crate runs the
+//! member, and `host::MemberHandle` is the interface to it.
 //!
 //! The responses match etcd's, so that etcd clients notice no difference. This is the only crate
 //! that converts the member's errors to gRPC statuses with etcd's messages.
@@ -17,7 +16,7 @@
 //! # Permissions
 //!
 //! 1. `shared/identify.rs` identifies the user from the token or the client certificate. For a
-//!    write, the user name is stored in the header of the *command*, the payload of the Raft entry.
+//!    write, the user name is stored in the header of the command.
 //! 2. The state machine (the `state` crate) checks the user's permissions when it applies the
 //!    command. All members reach the same result, because users and roles are replicated.
 //! 3. For a read, the permission check and the read itself use the same view of the applied state.

@@ -1,8 +1,8 @@
 //! Defines [`Api`], the crate's entry point. It builds a member's services, its HTTP routers, and
 //! the hooks for its front ends.
 //!
-//! A *front end* serves one client protocol, such as gRPC or JSON. It calls the [`Hooks`] to check
-//! a call before reading its request, and to report traffic.
+//! A front end calls the [`Hooks`] to check a call before reading its request, and to report
+//! traffic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,7 +132,7 @@ impl Api {
         task.spawn(async move {
             let own_id = handle.identity().node.0;
             // An operator drains a member to move its clients away before stopping it. The drained
-            // members are listed in the registry, the replicated cluster-management state.
+            // members are listed in the registry.
             let is_drained =
                 || handle.cluster().peek(|state| state.registry().drained.contains(&own_id));
             let report = |health| match health {
@@ -178,8 +178,7 @@ impl Api {
         self
     }
 
-    /// Enables the RPCs of the autopilot, the component that manages members, certificates and
-    /// backups. They require the `root` role.
+    /// Enables the RPCs of the autopilot. They require the `root` role.
     #[must_use]
     pub fn with_autopilot(mut self, autopilot: Arc<dyn Autopilot>) -> Self {
         self.extensions.autopilot = autopilot;

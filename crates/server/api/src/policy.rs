@@ -1,8 +1,6 @@
 //! Collects the API behavior that depends on the kind of cluster, so that other modules consult
-//! [`ApiPolicy`] instead of testing for each kind. Two properties matter:
-//!
-//! - A cluster is either *mixed* (etcd members can join, during a migration) or etcdd-only.
-//! - A cluster uses either Raft or a *journal*, an external log such as PostgreSQL.
+//! [`ApiPolicy`] instead of testing for each kind. A cluster is mixed or etcdd-only, and uses Raft
+//! or a journal.
 
 use host::MemberHandle;
 use state::{Published, Version};
@@ -21,8 +19,7 @@ pub(crate) struct ApiPolicy {
     pub(crate) has_exact_token_index: bool,
     /// Whether the v2 store keeps the history that its watchers need.
     pub(crate) has_v2_history: bool,
-    /// Whether `etcdctl upgrade finish` can raise the command level, the set of replicated features
-    /// that the cluster has enabled.
+    /// Whether `etcdctl upgrade finish` can raise the command level.
     pub(crate) has_command_levels: bool,
     /// Whether followers forward learner promotions over HTTP, as etcd followers do.
     pub(crate) promotes_over_http: bool,

@@ -92,8 +92,7 @@ pub(crate) struct ApiContext {
     pub(crate) has_own_ca: bool,
     /// Closes streams when this member stops, finds its data corrupt, or loses its leader.
     pub(crate) terminator: StreamTerminator,
-    /// Implements client failover: while this member is unhealthy, calls are *diverted*, that is,
-    /// rejected so that the client retries on another member.
+    /// Implements client failover by diverting calls while this member is unhealthy.
     pub(crate) diversion: Arc<Diversion>,
     /// The task that reports the member's health to `diversion`, if client failover is enabled.
     pub(crate) health_probe: Option<Arc<JoinSet<()>>>,

@@ -1,8 +1,7 @@
 //! Saves scheduled backups, and bootstraps a cluster from a backup.
 //!
-//! The functions of the `backup` crate do blocking file I/O, and a backup target (a directory or a
-//! bucket) can hang. They therefore run on dedicated threads, so that they block neither requests
-//! nor shutdown.
+//! The functions of the `backup` crate do blocking file I/O, and a backup target can hang. They
+//! therefore run on dedicated threads, so that they block neither requests nor shutdown.
 
 mod current;
 mod error;

@@ -2,11 +2,9 @@
 //! certificates, CA rotation and shared settings.
 //!
 //! The API layer has already checked the caller's permissions. Most calls read or update the
-//! *registry*, which is the autopilot's replicated state. [`Pilot`] is the autopilot's handle to
-//! the running member.
+//! registry.
 //!
-//! The protobuf messages use a few older terms: `authorities` are CAs, and `answers` says whether a
-//! member responds.
+//! In the protobuf messages, `authorities` are CAs, and `answers` says whether a member responds.
 
 use std::collections::BTreeSet;
 
@@ -284,8 +282,7 @@ impl Autopilot for Pilot {
 
 /// Returns the CAs and their private keys as JSON, to be included in an encrypted backup.
 ///
-/// Also returns the leaked recipients. A recipient is a public key to which a backup is encrypted,
-/// and the caller must not encrypt the CAs to a leaked one.
+/// Also returns the leaked recipients, to which the caller must not encrypt the CAs.
 fn export_cas(
     pilot: &Pilot,
     request: pb::BackupFactsRequest,

@@ -1,12 +1,8 @@
 //! Renews this machine's certificates, and keeps the other files in its machine directory up to
 //! date.
 //!
-//! A machine is a host that has run `etcdd init` or `etcdd join`. Its *machine directory* has its
-//! certificates and its *credential*, the secret that identifies it to the cluster. Voters hold the
-//! CA keys and sign their own certificates. Other machines request theirs from a voter.
-//!
-//! [`Pilot`] is the handle to the running member. The *registry* is the replicated state that lists
-//! machines, revocations and CAs.
+//! A machine keeps its certificates and its credential in its machine directory. Voters hold the CA
+//! keys and sign their own certificates. Other machines request theirs from a voter.
 
 use std::future::pending;
 use std::time::{Duration, SystemTime};

@@ -1,9 +1,8 @@
 //! Reports the member's timeline to its peers, and conflicting timelines to operators.
 //!
-//! A timeline is one history of a cluster. A restore or a forced start creates a new timeline,
-//! called a *fork*, which conflicts with members that still run the old one. A background task, the
-//! timeline monitor, detects such conflicts. It stores them in the [`Pilot`], the autopilot's
-//! handle to the running member.
+//! A restore or a forced start forks a new timeline, which conflicts with members that still run
+//! the old one. A background task, the timeline monitor, detects such conflicts. It stores them in
+//! the [`Pilot`].
 
 use axum::body::Body;
 use lifecycle::fencing::{ForkHistory, TimelineReport};

@@ -2,8 +2,7 @@
 //! that it would delete or expose.
 //!
 //! Members can run with different flags, so the values before and after the change are compared for
-//! each member. [`Variables`] is a map from setting names to values. A *recipient* is a public key
-//! to which backups are encrypted.
+//! each member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Drains a member, so that it can be stopped without disrupting clients.
 //!
-//! The drain is recorded in the registry, the autopilot's replicated state. The drained member then
-//! redirects its clients to other members, and hands over leadership.
+//! The drain is recorded in the registry. The drained member then redirects its clients to other
+//! members, and hands over leadership.
 //!
 //! A drain is rejected if the remaining voters would not form a quorum. That check runs inside the
 //! registry update, so two concurrent drains cannot each assume that the other drained member keeps

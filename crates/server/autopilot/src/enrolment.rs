@@ -1,8 +1,8 @@
-//! The enrolment protocol, by which a machine (a host that runs a member) gets its certificates.
+//! The enrolment protocol, by which a machine gets its certificates.
 //!
 //! The machine has no certificate yet, or only expired ones, so it connects to the peer port
 //! without one. Such connections can reach only the endpoints of this module. The machine
-//! identifies itself with its *credential*: a secret, its name and its peer URL.
+//! identifies itself with its credential.
 //!
 //! 1. The machine fetches the peer CA's certificate, and checks its key against the fingerprint in
 //!    the join token. It sends nothing on this connection, because the server is not verified.
@@ -10,8 +10,7 @@
 //!    public keys, and on first contact the token's secret. After a CA rotation, it also needs a
 //!    new token or a [`KeyProof`], a signature made with the key of one of its certificates.
 //!
-//! The serving member records machines in the *registry*, its replicated cluster-management state,
-//! which it accesses through [`Pilot`].
+//! The serving member records machines in the registry.
 
 use std::collections::BTreeSet;
 use std::path::Path;

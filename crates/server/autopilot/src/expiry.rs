@@ -1,7 +1,7 @@
 //! Metrics for the expiry of CA, member and user certificates.
 //!
 //! CA and member certificates are read from local files. User certificates are listed in the
-//! registry, the replicated state of the autopilot, which [`Pilot`] gives access to.
+//! registry.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

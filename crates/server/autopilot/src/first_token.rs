@@ -1,5 +1,5 @@
 //! Ends the *first token*, the join token that `etcdd init` prints, once the cluster has the
-//! machines that it was meant for. A machine is a host that runs a member.
+//! machines that it was meant for.
 //!
 //! The token leads only to the machine that ran `init`, so that machine keeps track of it.
 

@@ -1,11 +1,9 @@
 //! Locks out lost machines and leaked backup keys before a CA rotation, so that they do not get the
 //! new CA keys too.
 //!
-//! A *machine* is a host that has joined the cluster, and a lost machine is one that the operator
-//! reports as stolen or compromised.
+//! A lost machine is one that the operator reports as stolen or compromised.
 //!
-//! Encrypted backups contain the CA keys, so a leaked backup key exposes them too. A *recipient* is
-//! the `age` public key to which a backup is encrypted.
+//! Encrypted backups contain the CA keys, so a leaked backup key exposes them too.
 
 use std::collections::BTreeSet;
 

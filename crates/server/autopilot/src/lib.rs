@@ -1,10 +1,6 @@
 //! The autopilot, which lets a cluster manage itself: it joins machines, issues certificates, and
 //! schedules backups.
 //!
-//! A *machine* is a host that has run `etcdd init` or `etcdd join`. The *registry* is the
-//! autopilot's replicated state: tokens, machines, certificates and shared settings. A *timeline*
-//! is one history of a cluster, which starts with a bootstrap, a restore or a forced start.
-//!
 //! This crate does the autopilot's I/O. Deterministic crates make the decisions:
 //! `lifecycle::discovery` decides how a member starts, `upkeep` chooses the voters and the leader,
 //! and `recovery` has the rules for timelines and backups.
@@ -50,8 +46,8 @@
 //!
 //! # Where to start
 //!
-//! Start with [`Pilot`], the autopilot's handle to a running member. The tests are in
-//! `integration/tests/blackbox/autopilot`, because they need running members.
+//! Start with [`Pilot`]. The tests are in `integration/tests/blackbox/autopilot`, because they need
+//! running members.
 
 mod backup_secrets;
 #[cfg(feature = "backups")]

@@ -2,13 +2,11 @@
 //! two do not run side by side. Both have the same CAs and addresses, so clients would split their
 //! writes between them.
 //!
-//! A *timeline* identifies one history of a cluster, and comparing timelines normally detects a
-//! restore. That fails if the backup is older than the cluster's first timeline. So members also
-//! compare a `Lineage`: the IDs of the cluster, of its history, and of the history that it was
-//! restored from.
+//! Comparing timelines normally detects a restore. That fails if the backup is older than the
+//! cluster's first timeline. So members also compare a `Lineage`: the IDs of the cluster, of its
+//! history, and of the history that it was restored from.
 //!
-//! A *machine* is a host that has run `etcdd init` or `etcdd join`. Its machine directory lists the
-//! peer URLs of the other machines.
+//! The machine directory lists the peer URLs of the other machines.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Tells the TLS listeners which certificates are revoked, and which CAs are retired. This
-//! information comes from the registry, the autopilot's replicated state, which [`Pilot`] gives
-//! access to.
+//! information comes from the registry.
 //!
 //! After `etcdctl upgrade finish`, the rules for peers also apply to outbound connections, because
 //! a connection in either direction lets a peer receive data and vote.

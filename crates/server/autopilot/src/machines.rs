@@ -1,11 +1,9 @@
 //! Tracks which machines belong to the cluster, with their names and addresses.
 //!
-//! A machine is a host that has run `etcdd init` or `etcdd join`. Its *credential* consists of a
-//! secret, a name and a peer URL. The hash of the secret identifies the machine, and stays the same
-//! when the machine's member is replaced.
+//! A machine's *credential* consists of a secret, a name and a peer URL. The hash of the secret
+//! identifies the machine, and stays the same when the machine's member is replaced.
 //!
-//! The list of machines is in the registry, the autopilot's replicated state, which [`Pilot`] gives
-//! access to.
+//! The list of machines is in the registry.
 
 use std::time::Duration;
 

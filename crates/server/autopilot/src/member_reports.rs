@@ -1,10 +1,7 @@
 //! Queries all members for their settings and certificates, over the peer port.
 //!
-//! CA rotation, revocation and changes to the cluster-wide (*shared*) settings use these reports to
-//! check that every member is ready for a change, or has applied it.
-//!
-//! [`Pilot`] is the handle to the local member. [`Variables`] is a map from setting names to
-//! values. A *machine* is a host that runs a member, and has certificates of its own.
+//! CA rotation, revocation and changes to the shared settings use these reports to check that every
+//! member is ready for a change, or has applied it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! The HTTP client and server helpers that the autopilot (automatic management of members,
-//! certificates and backups) uses on the peer port. Requests and responses are JSON, and an error
-//! is encoded as a gRPC status code and a message.
+//! The HTTP client and server helpers that the autopilot uses on the peer port. Requests and
+//! responses are JSON, and an error is encoded as a gRPC status code and a message.
 
 use std::net::IpAddr;
 use std::path::Path;

@@ -1,10 +1,7 @@
 //! [`Pilot`], the handle through which the autopilot's RPCs, peer endpoints and background tasks
 //! use a running member.
 //!
-//! The autopilot joins machines, issues certificates and schedules backups. A *machine* is a host
-//! that has run `etcdd init` or `etcdd join`. The autopilot's replicated state is the [`Registry`],
-//! which this module reads and updates. It includes the *shared settings*, which override each
-//! member's flags.
+//! This module reads and updates the [`Registry`], which includes the shared settings.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -83,7 +80,7 @@ pub(crate) struct RuntimeState {
 }
 
 /// The state shared between the HTTP endpoints and the monitor that watches for conflicting
-/// timelines (histories of this cluster).
+/// timelines.
 #[derive(Default)]
 pub(crate) struct TimelineState {
     pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,

@@ -1,14 +1,11 @@
 //! Peer discovery for the autopilot: finds out which machines have data or run a cluster, and adds
 //! an empty machine as a learner.
 //!
-//! A *machine* is a host that runs a member. Each machine serves its [`MachinePresence`] on the
-//! peer port, which says whether it is empty, has data, or runs a cluster. A starting member
-//! collects the presence of all known machines, and `lifecycle::discovery` then decides whether the
-//! member bootstraps, joins or waits.
+//! Each machine serves its [`MachinePresence`] on the peer port, which says whether it is empty,
+//! has data, or runs a cluster. A starting member collects the presence of all known machines, and
+//! `lifecycle::discovery` then decides whether the member bootstraps, joins or waits.
 //!
-//! A *contact* is a peer URL, optionally followed by one of its host's IP addresses. A *timeline*
-//! identifies one history of a cluster. The *registry* is the autopilot's replicated state, which
-//! [`Pilot`] gives access to.
+//! A *contact* is a peer URL, optionally followed by one of its host's IP addresses.
 
 use std::collections::BTreeSet;
 use std::future::ready;

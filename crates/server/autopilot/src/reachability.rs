@@ -1,9 +1,8 @@
 //! Checks that the peers can reach a machine's new address, before `etcdd move` moves it there.
 //!
-//! A machine is a host that runs a member, and its credential contains a secret and its peer URL.
-//! During the check, the machine listens on its ports, and sends each connection a banner that is
-//! derived from the secret. Another host or process at that address therefore cannot pass the
-//! check.
+//! A machine's credential contains a secret and its peer URL. During the check, the machine listens
+//! on its ports, and sends each connection a banner that is derived from the secret. Another host
+//! or process at that address therefore cannot pass the check.
 
 use std::net::TcpListener;
 use std::time::Duration;

@@ -1,13 +1,11 @@
 //! Revokes certificates by user or by serial number, and reports what was revoked and which access
 //! remains.
 //!
-//! Issued certificates are listed in the registry, the autopilot's replicated state. A certificate
-//! can be *unlisted*, for example if it was issued after the backup that the cluster was restored
-//! from.
+//! Issued certificates are listed in the registry. A certificate can be *unlisted*, for example if
+//! it was issued after the backup that the cluster was restored from.
 //!
-//! Certificates belong either to a user or to a *machine*, a host that runs a member. All serial
-//! numbers of a machine share a prefix. [`Pilot`] is the handle to the local member, and
-//! `MemberHandle::peek` reads a field of its applied state.
+//! Certificates belong either to a user or to a machine. All serial numbers of a machine share a
+//! prefix.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -2,16 +2,14 @@
 //! replaces both:
 //!
 //! 1. *Start* makes all members trust the new CAs too (the `Trusting` phase).
-//! 2. *Reissue* makes each machine (a host that runs a member) get certificates from the new CAs
-//!    (the `Reissuing` phase).
+//! 2. *Reissue* makes each machine get certificates from the new CAs (the `Reissuing` phase).
 //! 3. *Finish* retires the old CAs.
 //!
 //! *Abort* goes back by one step. In [`CaState`], each pair of CAs has the client CA at index 0.
 //!
-//! Each step is a single change to the registry (the autopilot's replicated state), which every
-//! machine then applies by itself. An interruption therefore never leaves a step half done. The
-//! CAs' private keys are sent only along with a voter's certificates. [`Pilot`] is the handle to
-//! the local member.
+//! Each step is a single change to the registry, which every machine then applies by itself. An
+//! interruption therefore never leaves a step half done. The CAs' private keys are sent only along
+//! with a voter's certificates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,13 +1,11 @@
-//! The cluster-wide settings, which are stored in the registry (the autopilot's replicated state).
+//! The cluster-wide settings, which are stored in the registry.
 //!
 //! The registry has two maps from names to values ([`Variables`]):
 //!
-//! - `settings` holds the *shared settings* from `etcdctl config set`, which override each member's
+//! - `settings` holds the shared settings from `etcdctl config set`, which override each member's
 //!   flags.
-//! - `flags` tracks the flags that the members run with, so that a machine (a host that runs a
-//!   member) inherits them when it joins or restores.
-//!
-//! A *live* setting is one that can change at runtime. [`Pilot`] is the handle to the local member.
+//! - `flags` tracks the flags that the members run with, so that a machine inherits them when it
+//!   joins or restores.
 
 use std::collections::BTreeSet;
 use std::fs::File;

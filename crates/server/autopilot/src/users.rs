@@ -1,7 +1,7 @@
 //! Issues and renews user certificates.
 //!
-//! Each certificate gets a record in the registry, the autopilot's replicated state, so that it can
-//! be listed and revoked. The registry's size is limited.
+//! Each certificate gets a record in the registry, so that it can be listed and revoked. The
+//! registry's size is limited.
 //!
 //! An *anonymous* certificate has no common name, so only its record links it to a user. A CA pair,
 //! such as `CaState::newest()`, has the client CA at index 0 and the peer CA at index 1.

@@ -2,9 +2,8 @@
 //! requests, by evicting their connections.
 //!
 //! Each connection reports its memory use through a [`Holder`], and the [`Reclaimer`] checks all
-//! connections periodically. *Working memory* is the share of the member's budget that is available
-//! for client work, and a [`Grant`] is a reservation of it. An *unreserved* grant goes to a client
-//! that already uses a lot of memory. Such grants have a separate cap.
+//! connections periodically. Unreserved grants, which go to clients that already use a lot of
+//! memory, have a separate cap.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,7 +1,7 @@
 //! Accounts for a member's memory, and queues the tasks that wait for memory.
 //!
-//! [`Shares`] divides the memory limit. The share for client work is the *working memory*
-//! (`Shares::work`), and a [`Grant`] is a reservation of some of it.
+//! [`Shares`] divides the memory limit, and a [`Grant`] reserves some of the working memory
+//! (`Shares::work`).
 //!
 //! Grants are counted in separate pools, so that small requests keep working while large ones use
 //! up the budget. Two pools have a *reserve*, a slice of the working memory that other pools cannot

@@ -1,6 +1,6 @@
 //! Derives a member's advertised URLs from its listen URLs, for members that run with `--journal`
-//! (consensus through PostgreSQL) or `--autopilot` (automatic cluster management). Such members
-//! often start from one shared template, which cannot contain their individual addresses.
+//! or `--autopilot`. Such members often start from one shared template, which cannot contain their
+//! individual addresses.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 

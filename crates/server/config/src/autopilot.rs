@@ -1,9 +1,7 @@
 //! The flags for the autopilot, which manages a cluster automatically: it bootstraps and joins
 //! members, replaces dead voters, renews certificates, and saves and restores backups.
 //!
-//! The *bootstrap members* (`--autopilot-founders`) are the members that create a new cluster. A
-//! *machine* is a host that was set up with `etcdd init` or `etcdd join`. A *recipient* is an `age`
-//! public key to which backups are encrypted.
+//! The *bootstrap members* (`--autopilot-founders`) are the members that create a new cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -40,7 +40,7 @@ pub struct Config {
     pub components: ComponentsConfig,
     /// The settings for detecting damage, for repairs and for forced starts.
     pub recovery: RecoveryConfig,
-    /// The settings for the autopilot (automatic cluster management).
+    /// The settings for the autopilot.
     pub autopilot: AutopilotConfig,
     /// How a member serves its clients.
     pub clients: ClientsConfig,

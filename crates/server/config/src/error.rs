@@ -15,7 +15,7 @@ pub const OUTDATED_LOG_REMEDY: &str = "it may have forgotten its votes, so start
      with an empty data directory; if it was just restored from a snapshot, stop all members of \
      the old cluster instead, and start it again";
 
-/// Advice for the operator when the journal (the log in PostgreSQL) has lost acknowledged entries.
+/// Advice for the operator when the journal has lost acknowledged entries.
 pub const JOURNAL_LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \
      etcdutl snapshot save --data-dir on each directory, and restore the file with the highest \
      revision under a new name with etcdutl snapshot restore --journal --journal-cluster; to \

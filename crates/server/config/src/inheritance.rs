@@ -1,5 +1,5 @@
-//! Decides which flags a machine (a host) inherits from the cluster when it joins or restores a
-//! cluster that was created with `etcdd init`.
+//! Decides which flags a machine inherits from the cluster when it joins or restores a cluster that
+//! was created with `etcdd init`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -116,15 +116,14 @@ pub enum LeaseCheckpoints {
     Stored,
 }
 
-/// The settings for the journal: the PostgreSQL database that stores and orders the log with
-/// `--consensus=journal`.
+/// The settings for the journal (`--consensus=journal`).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct JournalConfig {
     /// `--journal`, `--journal-cluster` and `--journal-password-file`.
     pub location: JournalLocation,
     /// `--journal-checkpoint-bytes`: the minimum total size of the journal's entries before a
-    /// checkpoint (a snapshot of the state) is stored.
+    /// checkpoint is stored.
     pub checkpoint_bytes_min: u64,
 }
 

@@ -1,6 +1,5 @@
-//! Converts a stopped member's data directory to a different storage engine or Raft log. These two
-//! are called *components*. This file also defines [`StoppedMember`], which the other offline tools
-//! use to read a data directory.
+//! Converts a stopped member's data directory to a different storage engine or Raft log. This file
+//! also defines [`StoppedMember`], which the other offline tools use to read a data directory.
 //!
 //! ```text
 //!   source (locked) ──► temporary copy ──► opened with the old components ──► hashed
@@ -12,10 +11,6 @@
 //! untouched. The output is marked as unfinished until the last step, and no server opens an
 //! unfinished directory. So the output cannot be used after a crash, or if the converted data
 //! differs from the source.
-//!
-//! The *high-water mark* is a committed index that the Raft log is known to have synced. It is
-//! stored outside the log, so that a lost or rolled-back log can be detected. A *journal* is a
-//! shared log in an external database, which members can use instead of Raft.
 
 mod keyspace;
 

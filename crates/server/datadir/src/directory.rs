@@ -1,8 +1,6 @@
 //! The layout of a data directory, and the checks that run before a member uses one.
 //!
-//! A member that uses a journal, which is a shared log in an external database, has no Raft log in
-//! its data directory. The Raft log and the storage engine are pluggable, and are called
-//! *components*.
+//! A member that uses a journal has no Raft log in its data directory.
 //!
 //! ```text
 //!   DIR/member/parts    the names of the Raft log and the engine that wrote the directory

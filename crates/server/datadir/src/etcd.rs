@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   snapshot file ──► SnapshotRestore ──► etcdd directory, for a new cluster
-//!   snapshot file ──► JournalRestore ──► new cluster in a journal (an external database)
+//!   snapshot file ──► JournalRestore ──► new cluster in a journal
 //!   etcd directory ──► adopt ──► etcdd directory ──► Conversion::to_etcd ──► etcd directory
 //!   etcd or etcdd directory ──► SnapshotSave ──► snapshot file
 //! ```

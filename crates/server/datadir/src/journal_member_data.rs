@@ -1,5 +1,4 @@
-//! Opens the local data of a member that uses a journal, which is a shared log in an external
-//! database.
+//! Opens the local data of a member that uses a journal.
 //!
 //! Such a member stores an engine, which it can reload from the journal, and a leader record in
 //! `member/witness`: the latest term and leader that it has seen.

@@ -1,7 +1,7 @@
 //! Opens, converts, saves and restores the data directory of a member.
 //!
-//! The storage engine and the Raft log are pluggable components, which this crate's types call
-//! *parts*. [`Parts`] lists the available ones, and flags choose one of each.
+//! The storage engine and the Raft log are pluggable components. [`Parts`] lists the available
+//! ones, and flags choose one of each.
 //!
 //! ```text
 //!   features ──► Parts::compiled_in ─┐
@@ -30,8 +30,8 @@
 //! # Where to start
 //!
 //! [`Parts`], then [`DataDir`] and [`Conversion`]. The [`etcd`] module reads and writes snapshot
-//! files and etcd's data directories. A member that uses a [journal](Journals), which is a shared
-//! log in an external database, has no Raft log on disk and stores only a [`JournalMemberData`].
+//! files and etcd's data directories. A member that uses a [journal](Journals) has no Raft log on
+//! disk and stores only a [`JournalMemberData`].
 
 mod clean_stop;
 mod convert;

@@ -1,7 +1,6 @@
 //! Reads, copies and hashes the Raft log of a stopped member.
 //!
-//! A log's *snapshot marker* ([`Marker`]) is the position after which a restart needs its entries,
-//! together with the membership at that position.
+//! A restart needs the entries after the log's snapshot [`Marker`].
 
 use raftlog::{Identity, LogReader, Marker, Opened, RaftLog, ReadError};
 use units::{Entry, HardState, Index, Position};

@@ -1,7 +1,7 @@
-//! The pluggable storage components, called *parts* in the API: engines, Raft logs and journals.
+//! The pluggable storage components: engines, Raft logs and journals.
 //!
 //! Cargo features and embedding applications make components available, and flags choose one of
-//! each kind. A journal is a shared log in an external database, which replaces the Raft log.
+//! each kind.
 
 mod choices;
 mod engine;

@@ -1,10 +1,6 @@
 //! Reads and writes the small disaster recovery files that a member reads at startup, before it
 //! opens its engine.
 //!
-//! A *timeline* is one history of a cluster, which starts with a bootstrap, a restore or
-//! `--force-new-cluster`. A member is *fenced* once its cluster has continued on a new timeline
-//! without it. A fenced member refuses to start.
-//!
 //! ```text
 //!   DIR/member/timeline.json   the timeline, the other members, and whether the member is fenced
 //!   DIR/member/fenced          exists while the member is fenced, in case that file is damaged

@@ -17,8 +17,7 @@
 //!   outdated    the Raft log lacks acknowledged entries or votes
 //!   refused     the peers have a different history, so no repair may run
 //!   removed     the member was removed from the cluster
-//!   stale       the Raft log ends before the high-water mark, a separately stored index that
-//!               the log is known to have synced
+//!   stale       the Raft log ends before the high-water mark
 //! ```
 
 use std::path::{Path, PathBuf};

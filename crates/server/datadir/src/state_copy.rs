@@ -100,7 +100,7 @@ impl StateCopy {
         Ok(hashes.into_iter().flatten().any(|response| response.hash == hash))
     }
 
-    /// Loads an etcd snapshot the way a member of a mixed cluster (etcd and etcdd) would.
+    /// Loads an etcd snapshot the way a member of a mixed cluster would.
     ///
     /// # Errors
     ///

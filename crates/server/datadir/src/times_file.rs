@@ -1,8 +1,6 @@
 //! Reads and writes `DIR/member/times`, which persists the map from wall-clock time to revision.
 //!
-//! The first line identifies the *timeline* that the revisions belong to. A timeline is the
-//! cluster's history since its last bootstrap, restore or `--force-new-cluster`. The encoded map
-//! follows.
+//! The first line identifies the timeline that the revisions belong to. The encoded map follows.
 //!
 //! The file is never synced, so that it cannot delay the Raft log. A power failure can therefore
 //! leave a gap in the map.

@@ -120,12 +120,12 @@ pub struct Config {
     pub auto_repair: bool,
 }
 
-/// The settings of a member whose consensus uses a journal, a log in an external database.
+/// The settings of a member whose consensus uses a journal.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct JournalingConfig {
     /// Opens a connection to the journal. Consensus uses one connection, and each transfer of a
-    /// checkpoint (a snapshot stored in the database) opens its own.
+    /// checkpoint opens its own.
     pub open: OpenJournal,
     /// The URLs at which peers reach the member. The member adds them to the member list.
     pub peer_urls: Vec<String>,

@@ -142,7 +142,7 @@ impl MemberHandle {
         self.member.requests.free_space.intake() == node::Intake::Closed
     }
 
-    /// Whether this member uses a journal, a log in an external database, instead of Raft.
+    /// Whether this member uses a journal instead of Raft.
     #[must_use]
     pub fn has_journal(&self) -> bool {
         self.member.latest.journal.is_some()

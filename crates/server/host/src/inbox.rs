@@ -2,8 +2,7 @@
 //! passes them to the member.
 //!
 //! Frames and other events go into the `orderer` queue, which the consensus thread drains.
-//! Snapshots are written to the *spool*, a directory that buffers them until they are installed. A
-//! `Ticket` or `CallTicket` is the ID of an outgoing peer RPC.
+//! Snapshots are written to the spool, where they stay until they are installed.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
@@ -114,9 +113,8 @@ impl Sink for Inbox {
 
     fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Responder>) {
         let Some(member) = self.member() else { return };
-        // Ignore peers on another timeline (a history that has diverged through a restore or a
-        // forced start). Comparing hashes with such a peer would raise the CORRUPT alarm, or start
-        // a repair.
+        // Ignore peers on another timeline. Comparing hashes with such a peer would raise the
+        // CORRUPT alarm, or start a repair.
         if !member.latest.timeline_gate().accepts(&request) {
             return;
         }

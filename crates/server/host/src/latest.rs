@@ -72,15 +72,14 @@ pub(crate) struct LatestState {
     history: Mutex<ClusterHistory>,
     pub(crate) events: ClusterEventLog,
     /// Notified on `auth enable` and `auth disable`, and when any of these changes: the membership,
-    /// the autopilot's replicated state (the registry), or the ID of the cluster's history (the
-    /// timeline).
+    /// the registry, or the timeline.
     pub(crate) cluster_changed: watch::Sender<()>,
     /// Notified when users or roles have changed, or authentication was enabled or disabled.
     pub(crate) auth_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
     /// Wakes the task that removes expired v2 keys when the v2 store has changed.
     pub(crate) v2_changed: Notify,
-    /// The health of the journal (the log in an external database); `None` if the member has none.
+    /// The health of the journal; `None` if the member has none.
     pub(crate) journal: Option<Arc<JournalHealth>>,
 }
 

@@ -12,12 +12,12 @@
 //! the pipeline's three threads and executes its effects: "order" runs consensus, "keep" writes the
 //! Raft log, and "apply" applies committed entries.
 //!
-//! A fourth thread owns `upkeep`, the state machine for background maintenance (corruption checks,
-//! repairs and version changes), and the `upkeep_tasks` module executes its tasks. The clock, the
-//! work queues and the snapshot files come from the `hosting` crate.
+//! A fourth thread owns the `upkeep` state machine (corruption checks, repairs and version
+//! changes), and the `upkeep_tasks` module executes its tasks. The clock, the work queues and the
+//! snapshot files come from the `hosting` crate.
 //!
-//! A member can use a [journal](start_journaled), a log in an external database, instead of Raft.
-//! Such a member has four more subsystems:
+//! A member can use a [journal](start_journaled) instead of Raft. Such a member has four more
+//! subsystems:
 //!
 //! - `threads::journal_calls` makes the database calls that consensus requests.
 //! - `disks::checkpoints` stores and fetches checkpoints, which are snapshots in that database.
@@ -53,8 +53,8 @@
 //! - A revision is sent to watchers before it can be read.
 //! - A write is acknowledged only after it is durable. A disk failure stops the member. A full disk
 //!   does not: the member rejects requests that need space before it writes anything for them.
-//! - In a mixed cluster, which etcd members can join, the member proposes only commands that etcd
-//!   applies identically, and exchanges snapshots with etcd as database files.
+//! - In a mixed cluster, the member proposes only commands that etcd applies identically, and
+//!   exchanges snapshots with etcd as database files.
 //! - A snapshot is durable in the storage engine before the log drops the entries that the snapshot
 //!   replaces.
 //!

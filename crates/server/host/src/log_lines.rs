@@ -1,9 +1,8 @@
 //! Logs changes to the replicated state with etcd's wording. Every member logs these lines, and
 //! scripts written for etcd wait for them.
 //!
-//! Some lines concern a *mixed cluster*, which etcd members can join. The messages call such a
-//! cluster "open", and an etcdd-only cluster "closed". `Published::mixed_version` is the etcd
-//! version that a mixed cluster admits.
+//! Log messages call a mixed cluster "open", and an etcdd-only cluster "closed".
+//! `Published::mixed_version` is the etcd version that a mixed cluster admits.
 
 pub(crate) mod accounts;
 pub(crate) mod compactions;
@@ -175,7 +174,7 @@ fn log_alarm_changes(previous: &Alarms, current: &Alarms) {
 }
 
 /// Logs how `published` differs from the previous state: in cluster version, alarms, downgrade,
-/// mixed mode, service status and command level (the set of enabled replicated features).
+/// mixed mode, service status and command level.
 pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
     let previous = latest.published();
     let cluster = latest.identity.cluster;

@@ -50,8 +50,7 @@ impl Default for OfflineRepairDriver {
 }
 
 impl OfflineRepairDriver {
-    /// Creates a driver that ignores peers on another timeline (a history that has diverged through
-    /// a restore or a forced start).
+    /// Creates a driver that ignores peers on another timeline.
     #[must_use]
     pub fn for_timeline(timeline: &Timeline) -> Self {
         Self { timeline_gate: TimelineGate::new(timeline), ..Self::default() }

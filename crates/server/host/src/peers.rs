@@ -1,9 +1,8 @@
 //! Owns the transport: tracks which peers exist and are connected, and sends peer RPCs and
 //! snapshots to them.
 //!
-//! The transport also needs this member's *local status* ([`MixedStatus`]). It says whether the
-//! cluster is *mixed*, which means that etcd members may join, and gives the *command level*, the
-//! set of enabled replicated features.
+//! The transport also needs this member's [`MixedStatus`]: whether the cluster is mixed, and its
+//! command level.
 
 pub(crate) mod first_election;
 pub(crate) mod probing;

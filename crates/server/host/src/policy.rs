@@ -1,6 +1,5 @@
-//! Policies for the two modes that change a member's behavior: using a journal (a log in an
-//! external database) instead of Raft, and running in a mixed cluster (one that etcd members can
-//! join).
+//! Policies for the two modes that change a member's behavior: using a journal instead of Raft, and
+//! running in a mixed cluster.
 
 use state::{Published, Version};
 

@@ -1,9 +1,8 @@
 //! The queues between a member's threads and its clients: work goes in, and responses come out.
 //!
 //! Each thread has one queue. `orderer` feeds the Raft node, `log_writer` the Raft log, `applier`
-//! the state machine, and `upkeep` the background maintenance, such as corruption checks and
-//! repairs. The `post` methods always enqueue, and the `offer` methods fail if the queue is too
-//! long.
+//! the state machine, and `upkeep` the background maintenance. The `post` methods always enqueue,
+//! and the `offer` methods fail if the queue is too long.
 
 pub(crate) mod streams;
 

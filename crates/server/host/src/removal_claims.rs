@@ -9,8 +9,7 @@ use tokio::sync::Notify;
 use units::NodeId;
 
 /// The peers that claim that this member was removed. The code that started the member verifies
-/// each claim, because a claim is wrong if the peer is on another timeline (a cluster history that
-/// has diverged through a restore or a forced start).
+/// each claim, because a claim is wrong if the peer is on another timeline.
 #[derive(Debug, Default)]
 pub struct RemovalClaims {
     peers: Mutex<BTreeSet<NodeId>>,

@@ -1,12 +1,8 @@
 //! Submits proposals, linearizable reads and queries to this member's Raft node and state machine,
 //! and waits for their results.
 //!
-//! - A [`Ticket`] is a request ID. The caller registers the ticket, and the result is delivered by
-//!   that ID.
-//! - A [`Outcome`] is the result of an applied command.
-//! - The *published* state is the latest applied state, which any thread may read.
-//! - The cluster's *command level* is the set of replicated features that it has enabled. Each
-//!   command needs some minimum level.
+//! The caller registers a [`Ticket`], by which the result is delivered. Each command needs some
+//! minimum command level.
 
 pub(crate) mod checkpointing;
 pub(crate) mod full_journal;
@@ -191,9 +187,8 @@ impl LocalRequests {
     }
 
     /// Waits for the command level that a command needs, and then checks that the command is
-    /// admissible. A mixed cluster (one that etcd members can join) stays at the lowest level, so
-    /// all its commands take this path. They do not wait; instead they are checked for
-    /// compatibility with etcd.
+    /// admissible. A mixed cluster stays at the lowest level, so all its commands take this path.
+    /// They do not wait; instead they are checked for compatibility with etcd.
     async fn admit_at_low_level(
         &self,
         command: &Command,

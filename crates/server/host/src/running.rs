@@ -73,8 +73,7 @@ impl MemberSubsystems {
     /// Stops the member gracefully, in this order:
     ///
     /// 1. A leader transfers leadership.
-    /// 2. A member with a journal (a log in an external database) removes itself from the member
-    ///    list.
+    /// 2. A member with a journal removes itself from the member list.
     /// 3. The node stops accepting work.
     /// 4. The log writes its queued entries, and the state machine applies its queued entries.
     /// 5. The storage engine is synced.

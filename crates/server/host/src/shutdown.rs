@@ -27,8 +27,8 @@ pub(crate) struct Shutdown {
     pub(crate) sync_sleeper: Sleeper,
     /// The interruptible sleep of the thread that checks disk space.
     pub(crate) space_sleeper: Sleeper,
-    /// Whether the member is removing itself from the cluster. A member with a journal (a log in an
-    /// external database) does that during a graceful stop.
+    /// Whether the member is removing itself from the cluster. A member with a journal does that
+    /// during a graceful stop.
     is_leaving: AtomicBool,
     /// Notified when a leaving member learns that its removal is complete.
     pub(crate) removal_confirmed: Notify,

@@ -102,17 +102,17 @@ pub fn start(
     launch(components, config, peers, None)
 }
 
-/// Starts a member whose consensus uses a journal, a log in an external database. Its local log
-/// must have a member ID that was never used before. The member adds itself to the member list, and
-/// is then [ready](MemberHandle::ready).
+/// Starts a member whose consensus uses a journal. Its local log must have a member ID that was
+/// never used before. The member adds itself to the member list, and is then
+/// [ready](MemberHandle::ready).
 ///
 /// Such a cluster has no quorum, so the quorum settings have no effect. Repairs are disabled too,
 /// because a damaged member can restart with an empty engine instead.
 ///
 /// # Errors
 ///
-/// Fails in the same cases as [`start()`]. Also fails if the data belongs to a mixed cluster (one
-/// that etcd members can join), or if `force_new_cluster` is set.
+/// Fails in the same cases as [`start()`]. Also fails if the data belongs to a mixed cluster, or if
+/// `force_new_cluster` is set.
 pub fn start_journaled(
     components: MemberComponents,
     config: Config,
@@ -222,9 +222,8 @@ fn request_ids(node: NodeId, journaling: Option<&JournalingConfig>) -> RequestId
     }
 }
 
-/// Passes a new node its limits, and two values from the stored state. The *timeline* identifies
-/// the cluster's history, and the node ignores peers on another timeline. The *floor* is a log
-/// position: a peer that lacks the entry there must be sent a snapshot instead of entries.
+/// Passes a new node its limits, and the stored timeline and replication floor. The node ignores
+/// peers on another timeline, and sends a snapshot to a peer that lacks the entry at the floor.
 fn configure_node(
     node: Node,
     clock: Clock,
@@ -283,9 +282,9 @@ fn open_state(
     Ok((machine, consensus_start))
 }
 
-/// Checks the log against the high-water mark, a separately stored index up to which the log was
-/// synced. A log that ends before the mark has lost entries, and is rejected. Otherwise this writes
-/// the mark, so that it exists before the member acknowledges anything.
+/// Checks the log against the high-water mark. A log that ends before the mark has lost entries,
+/// and is rejected. Otherwise this writes the mark, so that it exists before the member
+/// acknowledges anything.
 fn check_high_water_mark(
     mark: &HighWaterMark,
     log: &Opened,

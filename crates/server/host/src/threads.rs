@@ -9,8 +9,7 @@
 //! | `engine_sync` | durable | syncs the storage engine |
 //! | `space` | space | checks free disk space |
 //!
-//! A member with a journal (a log in an external database) has a seventh thread for its database
-//! calls.
+//! A member with a journal has a seventh thread for its database calls.
 
 mod effects;
 pub(crate) mod journal_calls;

@@ -1,5 +1,5 @@
-//! Executes the tasks of [`upkeep`], the I/O-free state machine for background maintenance such as
-//! corruption checks, repairs and learner promotions.
+//! Executes the tasks of the [`upkeep`] state machine, such as corruption checks, repairs and
+//! learner promotions.
 //!
 //! A *repair* replaces a member's damaged data with a *copy* from a peer. The member stores the
 //! copy in a temporary *second engine*, and verifies it there before it replaces its own data.

@@ -1,7 +1,4 @@
 //! [`Assembly`], a builder for members with custom components or additional HTTP routes.
-//!
-//! A *component*, which the public API calls a *part*, is an implementation of the Raft log, the
-//! storage engine, the peer transport or consensus.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,9 +36,8 @@ impl Assembly {
         Self { parts, journals, routes: None, commands: &[], release: RELEASE }
     }
 
-    /// Registers a journal implementation for `--journal` URLs with the given scheme. A journal is
-    /// an external database that replaces the Raft log. `--consensus=journal` needs the
-    /// `consensus-journal` feature.
+    /// Registers a journal implementation for `--journal` URLs with the given scheme.
+    /// `--consensus=journal` needs the `consensus-journal` feature.
     ///
     /// # Panics
     ///

@@ -2,8 +2,7 @@
 //! transport and the node.
 //!
 //! [`MemberContext`] contains the settings and resources that all startup steps share. Some
-//! settings differ for a member that uses a *journal*: an external database that replaces the Raft
-//! log.
+//! settings differ for a member that uses a journal.
 
 use std::net::UdpSocket;
 use std::num::NonZeroU64;

@@ -19,8 +19,7 @@
 //!    converts an etcd data directory in place.
 //! 3. `pipeline::reconcile` compares the engine with the Raft log. The engine is ahead of the log
 //!    only after a crash during a snapshot installation; the log is then reset to the snapshot's
-//!    position. `host` rejects a log that ends before the high-water mark, an index that the member
-//!    is known to have synced.
+//!    position. `host` rejects a log that ends before the high-water mark.
 //! 4. This crate creates the transport, and `host` starts the node. Entries that the engine lacks
 //!    are applied again.
 //! 5. The member serves peers immediately, and clients once it has joined its cluster.

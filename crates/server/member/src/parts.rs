@@ -1,5 +1,4 @@
-//! The pluggable components of a member, and how flags choose one of each kind. The public API
-//! calls a component a *part*.
+//! The pluggable components of a member, and how flags choose one of each kind.
 //!
 //! ```text
 //!   features ──► Parts::compiled_in ──┐
@@ -46,8 +45,8 @@ pub(crate) struct ChosenParts {
     pub(crate) stores: datadir::ChosenStores,
     pub(crate) transport: Arc<dyn TransportPart>,
     pub(crate) consensus: ChosenConsensus,
-    /// With `--consensus=journal`, the connector for the external database that stores the log. The
-    /// [`Assembly`](crate::Assembly) sets it.
+    /// With `--consensus=journal`, the journal's connector. The [`Assembly`](crate::Assembly) sets
+    /// it.
     pub(crate) journal: Option<JournalConnector>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct TimeSampler {
 struct TimeRecorder {
     handle: MemberHandle,
     map: Arc<Mutex<TimeMap>>,
-    /// The timeline (cluster history) that the samples belong to.
+    /// The timeline that the samples belong to.
     timeline: Mutex<Timeline>,
     /// The file that stores the map, and whether its last write has failed. `None` if the member
     /// has no durable storage.

@@ -1,8 +1,7 @@
 //! Executes the effects of [`lifecycle::timeline_monitor`], and fetches timelines from peers.
 //!
-//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and
-//! `--force-new-cluster` starts a new one. The monitor detects peers on other timelines, and stops
-//! (*fences*) this member if its cluster has been replaced.
+//! The monitor detects peers on other timelines, and fences this member if its cluster has been
+//! replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

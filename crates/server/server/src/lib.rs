@@ -1,8 +1,8 @@
 //! Runs an etcdd cluster member, as a standalone process or embedded in an application.
 //!
-//! This crate is the `member` crate with all front ends (client protocols, such as gRPC and the
-//! JSON gateway) enabled. Its Cargo features choose the components: the Raft log, storage engine,
-//! transport and consensus implementation. To leave out front ends, depend on `member` instead.
+//! This crate is the `member` crate with all front ends enabled. Its Cargo features choose the
+//! components: the Raft log, storage engine, transport and consensus implementation. To leave out
+//! front ends, depend on `member` instead.
 //!
 //! This crate has no features for the front ends. If it had, an application that sets
 //! `default-features = false` to choose its components would lose the front ends too.

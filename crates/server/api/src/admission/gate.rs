@@ -1,9 +1,8 @@
 //! Rejects calls that this member currently cannot serve, for example because it is a learner or
 //! has no leader.
 //!
-//! A front end (the server for one client protocol, such as gRPC) runs this check on a call's
-//! headers, before it reads the request message. The RPC table in `calls.rs` repeats the check, so
-//! that it also covers in-process clients.
+//! A front end runs this check on a call's headers, before it reads the request message. The RPC
+//! table in `calls.rs` repeats the check, so that it also covers in-process clients.
 
 use axum::http::HeaderMap;
 use lifecycle::UnavailableReason;

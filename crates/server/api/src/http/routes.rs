@@ -282,8 +282,7 @@ impl HttpState {
             ReadConsistency::Linearizable
         };
         match unavailable_reason {
-            // The journal is an external log, such as PostgreSQL. This endpoint is unauthenticated,
-            // so it reports only the kind of fault.
+            // This endpoint is unauthenticated, so it reports only the kind of fault.
             Some(UnavailableReason::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
             Some(UnavailableReason::NoLeader) => Some("RAFT NO LEADER".to_owned()),
             _ => self

@@ -103,13 +103,12 @@ impl ClusterService {
 
     /// Ensures that a removed member cannot rejoin the cluster automatically.
     ///
-    /// The autopilot (automatic cluster management) keeps a replicated *registry*. `id` can match
-    /// the registry in two ways:
+    /// `id` can match the autopilot's registry in two ways:
     ///
     /// - It is the ID of a member that the autopilot has replaced, and that would be allowed to
     ///   rejoin. That permission is withdrawn.
-    /// - It is the prefix of a machine's credential hash, where a *machine* is a host that has
-    ///   joined the cluster. If the machine currently runs no member, its credential is revoked.
+    /// - It is the prefix of a machine's credential hash. If the machine currently runs no member,
+    ///   its credential is revoked.
     ///
     /// Returns the current members in both cases, and `None` if `id` must be handled as an ordinary
     /// removal.

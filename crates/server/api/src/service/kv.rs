@@ -475,9 +475,8 @@ fn check_range_permission(
 /// 3.4 to 3.6.
 ///
 /// etcdd copies this behavior only at the first command level, which every cluster with etcd
-/// members uses. (A command level is the set of replicated features that a cluster has enabled.)
-/// The result depends on the current cluster version, not on the possibly higher etcd version that
-/// is allowed to join.
+/// members uses. The result depends on the current cluster version, not on the possibly higher etcd
+/// version that is allowed to join.
 fn writes_despite_failed_ranges(level: Level, cluster_version: Option<Version>) -> bool {
     level == Level::FIRST && matches!(cluster_version, Some(Version { major: 3, minor: 4..=6, .. }))
 }

@@ -1,6 +1,6 @@
 //! Sends a large range response in bounded memory. After the first chunk, the remaining records are
 //! read from the storage engine while the client receives them. All chunks are read from the same
-//! view, a consistent read snapshot of the engine.
+//! view.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -57,8 +57,7 @@ impl MaintenanceService {
         let (size, in_use) = self.db_sizes(&published);
         let mut errors = errors(status.leader, &published);
         errors.extend(published.out_of_service_notice(self.shared.handle.identity().node));
-        // Also report a fault of the journal, the external log (such as PostgreSQL) that a cluster
-        // can use instead of Raft.
+        // Also report a fault of the journal.
         errors.extend(self.shared.handle.journal_fault().map(|fault| fault.to_string()));
         Ok(StatusResponse {
             header: Some(self.shared.header()),

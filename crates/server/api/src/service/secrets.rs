@@ -1,5 +1,4 @@
-//! Redacts secrets, such as join tokens and backup targets, from the responses of the autopilot
-//! (the service that manages members, certificates and backups).
+//! Redacts secrets, such as join tokens and backup targets, from the autopilot's responses.
 //!
 //! While authentication is disabled, any client may call these RPCs. In a cluster with its own CA,
 //! the secrets are then returned only to a caller that presents a root user's certificate.
@@ -26,8 +25,7 @@ impl SecretFilter {
     ) -> Result<pb::StatusResponse, Status> {
         let is_verified_root = self.shared.require_verified_root(caller).await.is_ok();
         let mut status = self.autopilot.autopilot_status(caller, request).await?;
-        // The registry is the autopilot's replicated state. Remove its join tokens, flags and
-        // settings.
+        // Remove the registry's join tokens, flags and settings.
         if let Some(registry) = status.registry.as_mut().filter(|_| !is_verified_root) {
             (registry.tokens, registry.flags, registry.settings) = Default::default();
         }

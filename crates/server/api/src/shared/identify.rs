@@ -1,8 +1,7 @@
 //! Authenticates the user of a call, and checks the user's role, rate limit and watcher limit.
 //!
-//! Users, roles and limits are read from [`state::Published`], an immutable view of the member's
-//! applied state. As in etcd, the *auth revision* is a counter that increases with every change to
-//! users or roles.
+//! Users, roles and limits are read from [`state::Published`]. As in etcd, the *auth revision* is a
+//! counter that increases with every change to users or roles.
 
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -8,8 +8,7 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 use watch::{Body, PendingResponse};
 
-/// The metrics that the API records. Call counts are recorded by the front ends (gRPC, JSON and so
-/// on) instead.
+/// The metrics that the API records. Call counts are recorded by the front ends instead.
 #[derive(Debug)]
 pub(crate) struct ApiMetrics {
     pub(crate) healthy: Counter,

@@ -59,8 +59,7 @@ async fn send(server: &TestMember, path: &str, text: &str) -> (u16, String) {
     .await
 }
 
-/// Waits until the cluster has enabled all replicated features (the newest *command level*). Users
-/// cannot be added before that.
+/// Waits until the cluster is at the newest command level. Users cannot be added before that.
 async fn wait_for_newest_level(server: &TestMember) {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
 }

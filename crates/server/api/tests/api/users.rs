@@ -68,8 +68,7 @@ async fn log_in(server: &TestMember, name: &str, password: &str) -> Result<Strin
 /// The user `ann` can read and write the keys from `a` to `b`, and read those from `b` to `c`.
 async fn with_auth_enabled() -> (TestMember, String, String) {
     let server = TestMember::new().await;
-    // Users can be added only after the cluster has enabled all replicated features, which is
-    // called the newest command level.
+    // Users can be added only at the newest command level.
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     let mut auth = server.auth();
     for name in ["root", "ann"] {

@@ -1,7 +1,4 @@
 //! Runs the backup schedule, and restarts it whenever the cluster's shared backup settings change.
-//!
-//! The *target* is the directory or bucket that receives the backups. [`Pilot`] is the handle
-//! through which this module uses the running member.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -87,9 +84,8 @@ impl CurrentSchedule {
 
 /// Checks that this member could save its next backup with the settings in `config`.
 ///
-/// Fails if the target has the backups of another cluster or timeline (another history of this
-/// cluster), if the new settings would add unencrypted backups to encrypted ones, or if the target
-/// is not writable.
+/// Fails if the target has the backups of another cluster or timeline, if the new settings would
+/// add unencrypted backups to encrypted ones, or if the target is not writable.
 pub(crate) async fn check_new_target(
     pilot: &Pilot,
     config: BackupConfig,

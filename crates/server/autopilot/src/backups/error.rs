@@ -1,8 +1,7 @@
 //! The error type for scheduled backups, and for a restore at startup.
 //!
-//! The *target* is the directory or bucket that receives the backups. In the restore errors, the
-//! *flag prefix* is `--` on the command line of an interactive restore, and otherwise
-//! `--autopilot-restore-`.
+//! In the restore errors, the *flag prefix* is `--` on the command line of an interactive restore,
+//! and otherwise `--autopilot-restore-`.
 
 use std::io;
 
@@ -27,8 +26,7 @@ pub enum BackupTaskError {
     /// A thread cannot be started, or the free space of a disk cannot be determined.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The given target has the backups of another cluster, or of another history (timeline) of
-    /// this cluster.
+    /// The given target has the backups of another cluster, or of another timeline of this cluster.
     #[error("{0} has the backups of another cluster or timeline")]
     ForeignBackups(String),
     /// The given target has encrypted backups, but new backups would not be encrypted.

@@ -1,9 +1,8 @@
 //! Decides which member saves the scheduled backups, and which backups in the backup target belong
 //! to this cluster.
 //!
-//! A backup is attributed to a cluster in two ways. It records the cluster's *timeline*, which
-//! identifies one history since a bootstrap, restore or forced start. It also carries an
-//! *identity*, a random ID that the cluster stores in its replicated backup *ledger*.
+//! A backup is attributed to a cluster in two ways. It records the cluster's timeline, and it
+//! carries an *identity*, a random ID that the cluster stores in its replicated backup *ledger*.
 
 use backup::{Manifest, StoreOverview};
 use recovery::TimelineRelation;
@@ -45,7 +44,7 @@ pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
 }
 
 /// Returns the newest backup that this cluster has saved. A backup does not count if another
-/// cluster has since extended its chain (a full backup and the incremental ones after it).
+/// cluster has since extended its chain.
 pub(super) fn newest_own_backup<'a>(
     pilot: &Pilot,
     overview: &'a StoreOverview,

@@ -1,7 +1,6 @@
 //! Bootstraps a cluster from a backup.
 //!
-//! The *target* is the directory or bucket to which the cluster saves its backups. The restore
-//! reads from the target, unless the flags select a separate *source*.
+//! The restore reads from the cluster's backup target, unless the flags select a separate *source*.
 //!
 //! The restored cluster continues at a [safe revision](safe_revision).
 
@@ -259,8 +258,7 @@ async fn write_snapshot(
 }
 
 /// Returns whether the cluster that saved the `newest` backup may itself have been restored from
-/// `selection`. Each restore forks the cluster's history (its timeline), and a backup lists these
-/// forks.
+/// `selection`. Each restore forks the cluster's timeline, and a backup lists these forks.
 #[must_use]
 pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bool {
     let selected = &selection.backup;

@@ -1,9 +1,8 @@
 //! The backup schedule, which saves a backup whenever one is due and this member is the cluster's
 //! backup writer (normally the leader).
 //!
-//! Each round inspects the backup *target* (a directory or a bucket), saves a backup if one is due,
-//! prunes expired backups, and reads some backups back to detect damage (*scrubbing*). A *chain* is
-//! a full backup with the incremental ones that follow it.
+//! Each round inspects the backup target, saves a backup if one is due, prunes expired backups, and
+//! reads some backups back to detect damage (*scrubbing*).
 //!
 //! The due time is derived from the backups in the target, so a new leader continues the same
 //! schedule. If two members save concurrently, the target accepts only one of the two backups. A

@@ -1,5 +1,5 @@
 //! Manages the local scratch directories, in which a member stages a backup before moving it to the
-//! backup target (a directory or a bucket).
+//! backup target.
 //!
 //! The default scratch directory is in the data directory. `--backup-spill-dir` can add a second
 //! one, the *spill directory*.

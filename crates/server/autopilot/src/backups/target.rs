@@ -1,5 +1,4 @@
-//! Opens and lists the backup target (a directory or a bucket), and runs blocking work on it in
-//! dedicated threads.
+//! Opens and lists the backup target, and runs blocking work on it in dedicated threads.
 
 use std::path::{self, Path};
 use std::thread;

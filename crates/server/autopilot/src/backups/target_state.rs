@@ -1,8 +1,5 @@
-//! The state that the backup schedule keeps between rounds about its backup target (a directory or
-//! a bucket): failures, damage and backoff timers.
-//!
-//! A *chain* is a full backup with the incremental ones that follow it. *Pruning* deletes expired
-//! chains, and *scrubbing* reads backups back to detect damage.
+//! The state that the backup schedule keeps between rounds about its backup target: failures,
+//! damage and backoff timers.
 //!
 //! All times are monotonic, and measured from the start of the schedule.
 

@@ -1,5 +1,5 @@
-//! Reads and writes `member/parts`, which records the names of the Raft log and the engine (the
-//! *components*) that wrote a data directory.
+//! Reads and writes `member/parts`, which records the names of the Raft log and the engine that
+//! wrote a data directory.
 //!
 //! While a conversion or a restore is writing the directory, the file marks it as unfinished
 //! instead.
@@ -20,9 +20,8 @@ const HEADER: &str = "etcdd data directory 1";
 /// The file's content while a conversion or a restore is writing the directory.
 const UNFINISHED: &str = "etcdd data directory, not finished\n";
 
-/// The Raft log name recorded by a member that uses a journal (a shared log in an external
-/// database). It is not a valid component name, so releases without journal support reject the
-/// directory.
+/// The Raft log name recorded by a member that uses a journal. It is not a valid component name, so
+/// releases without journal support reject the directory.
 pub(crate) const JOURNAL_LOG_NAME: &str = "in_journal";
 
 /// The names of the Raft log and the engine that write a data directory.

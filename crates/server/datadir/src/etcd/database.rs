@@ -1,7 +1,5 @@
 //! Reads and writes etcd's bbolt database files. A file can be loaded into a storage engine, and a
 //! member's state can be dumped to a file. Both directions verify the result record by record.
-//!
-//! A *mixed cluster* is one in which etcd and etcdd members can run together.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};

@@ -4,8 +4,7 @@
 //! logs. An entry keeps its index and term. If the destination server has no use for the command,
 //! the entry becomes a no-op.
 //!
-//! This file also classifies the entries of a *mixed cluster*, in which etcd and etcdd members can
-//! run together.
+//! This file also classifies the entries of a mixed cluster.
 
 use std::path::Path;
 

@@ -209,8 +209,8 @@ impl<'a> FromEtcdSwap<'a> {
         let Some(stores) = StoreNames::read(new)?.filter(|_| StoreNames::file_exists(new)) else {
             return Err(self.missing_data_error(&new.display().to_string()));
         };
-        // An earlier etcdd member in this directory may have left its high-water mark, the index
-        // that its log was known to reach. That index does not apply to the new log.
+        // An earlier etcdd member in this directory may have left its high-water mark, which does
+        // not apply to the new log.
         home::HighWaterMark::at(&self.member).reset()?;
         let log = log_dir_name(&stores.log);
         let log_dir = self.wal_dir.map_or_else(|| self.member.join(&log), Path::to_owned);

@@ -1,8 +1,6 @@
 //! Restores a snapshot file as a new cluster in a journal.
 //!
-//! A journal is a shared log in an external database, such as PostgreSQL, that members use instead
-//! of Raft. The snapshot becomes the cluster's first checkpoint: the stored copy of the state from
-//! which members start.
+//! The snapshot becomes the cluster's first checkpoint, from which members start.
 
 use std::path::PathBuf;
 

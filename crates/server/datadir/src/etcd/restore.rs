@@ -1,8 +1,7 @@
 //! Restores a snapshot file into the data directory of a member of a new cluster.
 //!
-//! A *command level* is the set of commands and rules that a cluster has enabled. It is raised only
-//! once every member's etcdd release supports it. A restored cluster starts at the lowest level
-//! that its data needs.
+//! A command level is enabled only once every member's etcdd release supports it. A restored
+//! cluster starts at the lowest level that its data needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

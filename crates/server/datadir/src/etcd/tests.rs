@@ -1,5 +1,5 @@
 //! Tests for converting one member of a mixed cluster from etcd to etcdd and back, and for
-//! restores. A *mixed cluster* is one in which etcd and etcdd members can run together.
+//! restores.
 
 use std::fs;
 use std::path::{Path, PathBuf};

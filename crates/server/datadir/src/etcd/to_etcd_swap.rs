@@ -1,9 +1,8 @@
 //! Replaces etcdd's files in a data directory with files converted for etcd. The swap can be
 //! resumed after a crash at any step.
 //!
-//! The *placeholder* is a text file that etcdd keeps at `member/snap/db`, so that etcd refuses to
-//! start on the directory. The file `member/parts` lists the Raft log and the engine that etcdd
-//! uses.
+//! `directory/owner.rs` describes the placeholder. The file `member/parts` lists the Raft log and
+//! the engine that etcdd uses.
 //!
 //! ```text
 //!   member/leaving/new         the new data directory, while it is being written

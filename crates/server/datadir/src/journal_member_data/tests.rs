@@ -1,5 +1,5 @@
-//! Tests for the data directory of a member that uses a journal (a shared log in an external
-//! database) instead of Raft, and for restoring a snapshot into a journal.
+//! Tests for the data directory of a member that uses a journal instead of Raft, and for restoring
+//! a snapshot into a journal.
 
 use std::fs;
 use std::path::PathBuf;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::Unavailable;
 
-/// The available components ("parts") of one kind, by name. Clones share the components.
+/// The available components of one kind, by name. Clones share the components.
 pub struct Choices<P: ?Sized> {
     kind: PartKind,
     available: Vec<(String, Arc<P>)>,

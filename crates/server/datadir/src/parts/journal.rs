@@ -1,7 +1,4 @@
 //! Chooses a journal implementation by the scheme of the `--journal` URL.
-//!
-//! A journal is a shared log in an external database, such as PostgreSQL, that members use instead
-//! of Raft.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
-//! Implements the local log of a member that uses a journal, which is a shared log in an external
-//! database.
+//! Implements the local log of a member that uses a journal.
 //!
 //! The journal stores the entries, so this log keeps them only in memory. It persists just a
 //! *leader record*, in `member/witness/reign`: the latest term and leader that the member has seen.

@@ -1,9 +1,8 @@
-//! Stores and fetches checkpoints, for clusters that keep their log in an external database (the
-//! journal).
+//! Stores and fetches checkpoints of the leader's state in the journal.
 //!
-//! A checkpoint is a snapshot of the leader's state, stored in that database. It allows the journal
-//! to be trimmed, and a member that is too far behind starts from it. Each checkpoint transfer uses
-//! its own connection, so that appends do not wait behind its chunks.
+//! A checkpoint allows the journal to be trimmed, and a member that is too far behind starts from
+//! it. Each checkpoint transfer uses its own connection, so that appends do not wait behind its
+//! chunks.
 //!
 //! Every write to the journal carries a [`Fence`], the leader's fencing token. The database rejects
 //! the write with `Error::Fenced` if a newer term has started. A successful write returns the
@@ -185,8 +184,8 @@ impl CheckpointTransfers {
         })
     }
 
-    /// Downloads a checkpoint into the spool (the directory for received snapshots), and passes it
-    /// to the node as if a peer had sent it as a snapshot.
+    /// Downloads a checkpoint into the spool, and passes it to the node as if a peer had sent it as
+    /// a snapshot.
     fn fetch(&self, checkpoint: Checkpoint) -> Result<(), CheckpointFetchError> {
         let started = Instant::now();
         let is_needed = || true;

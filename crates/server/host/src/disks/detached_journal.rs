@@ -1,5 +1,4 @@
-//! A connection to the journal (the log in an external database) whose blocking calls are abandoned
-//! when the member stops.
+//! A connection to the journal whose blocking calls are abandoned when the member stops.
 
 use std::sync::{Arc, mpsc};
 use std::thread::Builder;

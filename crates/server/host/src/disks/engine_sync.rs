@@ -8,8 +8,8 @@
 //! defers the sync as long as it has applied only a few *routine writes*, which are entries that
 //! change only keys and leases. Two precautions make that safe:
 //!
-//! - The member keeps raising the *high-water mark*, a log index in a file next to the engine.
-//!   Startup compares the log with the mark, to detect a log that was rolled back.
+//! - The member keeps raising the high-water mark. Startup compares the log with the mark, to
+//!   detect a log that was rolled back.
 //! - In a cluster with one voter, no peer has a copy of the log, so the engine is the only second
 //!   copy of the writes. That voter does a cheaper, incremental sync in every interval.
 
@@ -131,8 +131,8 @@ impl EngineSync {
     /// engine is normally not touched again.
     ///
     /// There are two exceptions, which apply only if the next start reuses the engine: the member
-    /// was removed, or its journal (a log in an external database) has lost entries. The engine is
-    /// intact in both cases, and in the second it may contain the only copy of acknowledged writes.
+    /// was removed, or its journal has lost entries. The engine is intact in both cases, and in the
+    /// second it may contain the only copy of acknowledged writes.
     fn should_sync_on_stop(&self) -> bool {
         let reason = self.shutdown.watch_reason().borrow().clone();
         reason.is_none_or(|reason| {

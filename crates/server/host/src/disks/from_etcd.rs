@@ -6,9 +6,9 @@
 //!   content ──► temporary bbolt file ───────────────────┴──► sorted records, ready to install
 //! ```
 //!
-//! The intermediate files are in the spool, the directory for received snapshots. A temporary
-//! storage engine (see [`Scratch`]) sorts the records. The member's own engine changes only when
-//! the node installs them, so a rejected snapshot changes nothing.
+//! The intermediate files are in the spool. A temporary storage engine (see [`Scratch`]) sorts the
+//! records. The member's own engine changes only when the node installs them, so a rejected
+//! snapshot changes nothing.
 
 use std::fs;
 use std::io;

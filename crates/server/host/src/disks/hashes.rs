@@ -221,7 +221,7 @@ impl CompactionHashes {
     /// compaction hash check enabled. Any voter can become the leader, so this queries all of them.
     /// A voter whose setting is unknown is assumed to have the check enabled.
     ///
-    /// A small store is always hashed, and so is the store of a cluster that etcd members can join.
+    /// A small store is always hashed, and so is the store of a mixed cluster.
     fn is_hash_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
         let is_always_needed = self.checks.compactions.is_some()
             || state.size() <= ALWAYS_HASHED_BYTES

@@ -69,8 +69,7 @@ impl ImageSnapshots {
     }
 
     /// Verifies an incoming image, and stores it next to the engine's current files. Returns the
-    /// header for the node, and the ticket that identifies the snapshot in the spool (the single
-    /// slot for a received snapshot that awaits installation).
+    /// header for the node, and the ticket that identifies the snapshot in the spool.
     pub(crate) fn receive(
         &self,
         header: &Bytes,

@@ -31,8 +31,8 @@ pub(crate) struct BlockingReads {
     watch_permit: Arc<Semaphore>,
     /// Permits for client reads that are running or queued.
     client_permits: Semaphore,
-    /// Read-locked by each long-running task that keeps an engine view (a consistent read snapshot)
-    /// open between its reads, so that `close` can wait for those tasks.
+    /// Read-locked by each long-running task that keeps an engine view open between its reads, so
+    /// that `close` can wait for those tasks.
     views: RwLock<()>,
     running_max: usize,
 }

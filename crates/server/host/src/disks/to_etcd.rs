@@ -1,5 +1,5 @@
-//! Encodes a snapshot for an etcd member of a mixed cluster (one with both etcd and etcdd members).
-//! The snapshot is a bbolt database file without a checksum.
+//! Encodes a snapshot for an etcd member of a mixed cluster. The snapshot is a bbolt database file
+//! without a checksum.
 //!
 //! The file's meta pages come first, but contain its size. The state is therefore read twice: the
 //! first pass computes the meta pages, and the second sends the file. Nothing is written to disk.

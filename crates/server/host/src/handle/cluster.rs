@@ -142,8 +142,8 @@ impl Cluster<'_> {
         self.member.upkeep.repair(member).await
     }
 
-    /// Subscribes to changes of the membership, the registry and the timeline (the ID of the
-    /// cluster's history), and to authentication being enabled or disabled.
+    /// Subscribes to changes of the membership, the registry and the timeline, and to
+    /// authentication being enabled or disabled.
     #[must_use]
     pub fn watch_changes(self) -> watch::Receiver<()> {
         self.member.latest.cluster_changed.subscribe()
@@ -207,8 +207,8 @@ impl Cluster<'_> {
     }
 
     /// Queries all members for their etcdd releases. With [`UpgradeAction::Finish`], also raises
-    /// the command level, which enables new replicated features. If something blocks that, the
-    /// level stays, and the response lists the reasons.
+    /// the command level. If something blocks that, the level stays, and the response lists the
+    /// reasons.
     ///
     /// # Errors
     ///

@@ -1,6 +1,5 @@
-//! Tracks the health of the journal (the log in an external database) from the results of recent
-//! calls. A [`Fault`] is the error of a failed call. The [`Head`] is the journal's metadata, which
-//! includes its current term and indexes.
+//! Tracks the health of the journal from the results of recent calls. A [`Fault`] is the error of a
+//! failed call.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,5 +1,4 @@
-//! Logs the commands that the state machine has refused, with etcd's wording. A [`Refusal`] is the
-//! error of a committed command that every member rejects in the same way.
+//! Logs the commands that the state machine has refused, with etcd's wording.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The metrics of a member that uses a journal, a log in an external database, instead of Raft.
+//! The metrics of a member that uses a journal instead of Raft.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ pub(crate) struct JournalMetrics {
     calls: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
     /// The latency of successful appends.
     pub(crate) appends: Histogram,
-    /// The number of checkpoints (snapshots in the database) that this member has stored.
+    /// The number of checkpoints that this member has stored.
     pub(crate) checkpoints: Counter,
     /// The last result of [`Journal::held_transactions`](journal::Journal::held_transactions).
     pub(crate) held_transactions: AtomicU64,

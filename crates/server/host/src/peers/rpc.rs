@@ -1,5 +1,4 @@
-//! Sends peer RPCs, either to a given member or, with retries, to the current leader. Each RPC has
-//! a *ticket*, the request ID by which its response is matched.
+//! Sends peer RPCs, either to a given member or, with retries, to the current leader.
 
 use std::time::Duration;
 
@@ -67,8 +66,8 @@ impl PeerNetwork {
         let guard = PeerRpcGuard { peers: self, ticket };
         let transport = self.transport().ok_or(Error::Stopped)?;
         let call_ticket = CallTicket(ticket.0);
-        // The tag identifies this member's timeline (the history of its cluster), so that a peer on
-        // another timeline ignores the request.
+        // The tag identifies this member's timeline, so that a peer on another timeline ignores the
+        // request.
         let request =
             [&peer_request.into_wire()[..], self.latest.timeline_gate().tag()].concat().into();
         match token {

@@ -1,6 +1,5 @@
 //! Buffers the responses of watch streams until their clients take them, and charges them to the
-//! memory budget. The responses come from the *hub* ([`watch::Hub`]), the state machine that holds
-//! all watchers.
+//! memory budget. The responses come from the [`watch::Hub`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,9 +1,7 @@
 //! Drives [`lifecycle::checkpoints`], the state machine that decides when a leader stores a
 //! checkpoint, and when it trims the journal.
 //!
-//! The *journal* is the log of a cluster that uses an external database instead of Raft. A
-//! *checkpoint* is a snapshot of the leader's state in that database. Each write to the journal
-//! carries a `fence`, the leader's fencing token.
+//! Each write to the journal carries a `fence`, the leader's fencing token.
 
 use std::sync::Arc;
 
@@ -74,7 +72,7 @@ async fn execute(
             Event::Written(transfers.write(fence, move |journal| journal.trim(fence)).await?)
         }
         // Run a corruption check, because the checkpoint is about to replace the journal's entries.
-        // The background maintenance state machine (`upkeep`) compares the members' data.
+        // `upkeep` compares the members' data.
         Effect::Verify => {
             match shutdown.unless_stopped(peer_rpc.query_upkeep(upkeep::Event::VerifyData)).await? {
                 Ok(Some(PeerResponse::Done(()))) => Event::Verified,

@@ -1,4 +1,4 @@
-//! Makes a follower reject requests while the journal (the log in an external database) is full.
+//! Makes a follower reject requests while the journal is full.
 //!
 //! A full database usually still has space for the small row that starts a term. Only the leader's
 //! appends fail, so a follower never sees the error in its own database calls. It therefore polls

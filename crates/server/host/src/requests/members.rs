@@ -135,8 +135,8 @@ impl MembershipChanges {
         id: NodeId,
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
-        // With a journal (a log in an external database), members register themselves and there are
-        // no learners. The request then fails locally, instead of being forwarded.
+        // With a journal, members register themselves and there are no learners. The request then
+        // fails locally, instead of being forwarded.
         if self.latest.is_leader() || self.rules.members_self_register {
             match self.promote_as_leader(id).await {
                 // This member has just lost leadership, so forward the request to the new leader.

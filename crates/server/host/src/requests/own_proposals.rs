@@ -49,9 +49,9 @@ async fn propose_all(
 ) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     // Normally a proposal reaches the node when its future is first polled, so polling each future
-    // once before spawning it preserves the order. But while the cluster's command level (its set
-    // of enabled replicated features) is below `IMPORTED`, a proposal may wait before it reaches
-    // the node. An ordered proposal must then be awaited to completion.
+    // once before spawning it preserves the order. But while the cluster's command level is below
+    // `IMPORTED`, a proposal may wait before it reaches the node. An ordered proposal must then be
+    // awaited to completion.
     let is_level_too_low = || requests.latest.peek(|state| state.level) < Level::IMPORTED;
     while let Some(proposal) = queue.recv().await {
         let is_ordered = proposal.0.lease_checkpoint.is_some();

@@ -1,9 +1,7 @@
 //! Serves the peer RPCs of other members. Local requests for hashes, migrations and upgrades use
 //! the same code.
 //!
-//! Many requests are passed on to `upkeep`, the state machine for background maintenance. Some
-//! depend on the cluster's *command level*, the set of replicated features that it has enabled. A
-//! *mixed cluster* is one that etcd members can join.
+//! Many requests are passed on to `upkeep`. Some depend on the cluster's command level.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,7 +1,7 @@
-//! Maintains the member list of a cluster that uses a journal (a log in an external database)
-//! instead of Raft. In such a cluster, a member adds itself when it starts and removes itself when
-//! it stops, and the leader removes members that are gone. This module executes the effects of
-//! [`lifecycle::registration`], which makes those decisions.
+//! Maintains the member list of a cluster that uses a journal instead of Raft. In such a cluster, a
+//! member adds itself when it starts and removes itself when it stops, and the leader removes
+//! members that are gone. This module executes the effects of [`lifecycle::registration`], which
+//! makes those decisions.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! A client's watch stream. It sends requests to the *hub* ([`watch::Hub`]), the state machine that
-//! holds all watchers, and receives the hub's responses.
+//! A client's watch stream. It sends requests to the [`watch::Hub`], and receives the hub's
+//! responses.
 
 use std::sync::Arc;
 

@@ -8,9 +8,8 @@
 //! etcd discards the entries above the commit index. etcdd keeps them, because the persisted commit
 //! index lags behind the real one, so the cluster may have acknowledged them.
 //!
-//! The recovery also forks a new *timeline*, which identifies one history of a cluster. Members on
-//! different timelines exchange no data. A timeline records the cause of its fork: `Forced` or
-//! `Restored`.
+//! The recovery also forks a new timeline. Members on different timelines exchange no data. A
+//! timeline records the cause of its fork: `Forced` or `Restored`.
 
 use std::sync::Arc;
 

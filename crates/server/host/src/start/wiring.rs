@@ -1,8 +1,6 @@
 //! Creates the subsystems of a member in dependency order, and starts their threads and tasks.
 //!
-//! Some subsystems exist only if the member has a *journal*, a log in an external database that
-//! replaces Raft. `effects` is the subsystem that executes the core's effects (its I/O requests),
-//! and `upkeep` the one for background maintenance.
+//! Some subsystems exist only if the member has a journal.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -1,13 +1,6 @@
-//! Executes the effects (I/O requests) of the pipeline and the state machine, which do no I/O
-//! themselves. The pipeline orders log writes, messages and applies. [`EffectExecutor`] passes each
-//! effect to a thread, a disk or the transport.
-//!
-//! - A [`Ticket`] is the ID of a request, by which its waiting caller is found.
-//! - A [`Marker`] is Raft's snapshot metadata: a log position and the membership at that position.
-//! - The *spool* is the directory for received snapshots. A [`SpoolTicket`] identifies one of them.
-//! - To *publish* a state is to make it visible to readers.
-//! - `upkeep` is the state machine for background maintenance, such as corruption checks and
-//!   repairs.
+//! Executes the effects of the pipeline and the state machine, which do no I/O themselves. The
+//! pipeline orders log writes, messages and applies. [`EffectExecutor`] passes each effect to a
+//! thread, a disk or the transport.
 
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -58,8 +51,7 @@ pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
 /// A journal call that consensus has requested.
 pub(crate) type JournalCall = (RequestTicket, journal::Request);
 
-/// Executes the effects of a consensus implementation that uses a journal, a log in an external
-/// database.
+/// Executes the effects of a consensus implementation that uses a journal.
 pub(crate) struct JournalSubsystem {
     /// The queue of the journal thread, which makes one call at a time. `None` stops the thread.
     pub(crate) calls: Sender<Option<JournalCall>>,
@@ -391,8 +383,7 @@ impl EffectExecutor {
     }
 
     /// Makes a newly applied state visible to readers. Fails if the cluster has become a mixed
-    /// cluster (one that etcd members can join), and the transport does not support etcd's peer
-    /// protocol.
+    /// cluster, and the transport does not support etcd's peer protocol.
     fn publish(&self, published: &Arc<Published>) -> Result<(), StopReason> {
         if ClusterPolicy::of(published).admitted_etcd.is_some()
             && self.peers.transport().is_some_and(|transport| !transport.speaks_etcd())
@@ -402,7 +393,7 @@ impl EffectExecutor {
         log_lines::log_cluster_changes(&self.latest, published);
         self.lease_memory.set_lease_count(published.leases);
         let node = self.latest.identity.node;
-        // The timeline identifies the cluster's history. The node ignores peers on another one.
+        // The node ignores peers on another timeline.
         if let Some(timeline) = published.enforced_timeline(node)
             && self.latest.peek(|previous| previous.enforced_timeline(node) != Some(timeline))
         {

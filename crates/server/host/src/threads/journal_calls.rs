@@ -1,7 +1,6 @@
-//! The thread that makes blocking calls to the journal (the log in an external database) on behalf
-//! of consensus. Each call has a `ticket`, the ID by which consensus matches the response. The
-//! results also update the journal's health: its current error (a `Fault`) and its latest metadata
-//! (the *head*).
+//! The thread that makes blocking calls to the journal on behalf of consensus. Each call has a
+//! `ticket`, the ID by which consensus matches the response. The results also update the journal's
+//! health: its current error (a `Fault`) and its latest `Head`.
 //!
 //! If the node's thread is idle, this thread runs the node inline to handle each response. At low
 //! load, a put therefore switches threads only twice. Shutdown does not wait for this thread,

@@ -187,8 +187,7 @@ impl SnapshotSender {
                 Box::new(SnapshotEncoder::new(self.stores.pace.paced_records(records))),
             ));
         }
-        // The peer runs etcd. It can use only a state from a time when the cluster admitted etcd
-        // members; otherwise the cluster is called "closed".
+        // The peer runs etcd. It can use only a state from a time when the cluster was mixed.
         let not_mixed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
         let state = state
             .filter(|state| ClusterPolicy::of(state).admitted_etcd.is_some())

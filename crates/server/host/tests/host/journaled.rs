@@ -1,5 +1,4 @@
-//! Tests members that order their entries through a journal (a log in an external database, here in
-//! memory) instead of Raft.
+//! Tests members that order their entries through an in-memory journal instead of Raft.
 
 use std::sync::{Arc, mpsc};
 use std::thread;

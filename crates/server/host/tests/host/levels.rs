@@ -1,5 +1,4 @@
-//! Tests command levels, which enable new replicated features only once the releases of all members
-//! support them.
+//! Tests command levels, which are enabled only once the releases of all members support them.
 
 use std::time::Duration;
 

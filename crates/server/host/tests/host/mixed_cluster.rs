@@ -1,5 +1,5 @@
-//! Tests mixed clusters, which etcd members can join. All members really run etcdd, and a mock
-//! transport reports some of them as etcd.
+//! Tests mixed clusters. All members really run etcdd, and a mock transport reports some of them as
+//! etcd.
 
 use std::fs;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ async fn mixed_cluster(count: u64) -> (TestCluster, NodeId) {
 }
 
 /// Adds member 2 as a learner that is reported as etcd. It gets a snapshot, because entries from
-/// before the cluster became mixed (up to the *floor*) must not be sent to etcd.
+/// before the cluster became mixed (up to the floor) must not be sent to etcd.
 async fn join_as_etcd(cluster: &mut TestCluster) {
     cluster.transports.etcd_releases.lock().insert(TWO, [3, 5, 33]);
     let added = MemberChange::Add(state::Member { is_learner: true, ..member(TWO) });

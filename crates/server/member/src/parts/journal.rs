@@ -1,6 +1,6 @@
 //! Validates the flags for `--consensus=journal`, and creates its consensus implementation.
 //!
-//! In this mode an external database, the *journal*, orders and stores the entries instead of Raft.
+//! In this mode the journal orders and stores the entries instead of Raft.
 
 use ::consensus::{Consensus, Start};
 use units::{ClusterId, Time};

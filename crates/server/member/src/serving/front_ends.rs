@@ -1,5 +1,5 @@
-//! Mounts the compiled-in front ends (client protocols) on the client port: gRPC, the JSON gateway,
-//! locks, the v2 API and the web console.
+//! Mounts the compiled-in front ends on the client port: gRPC, the JSON gateway, locks, the v2 API
+//! and the web console.
 
 use api::Api;
 use port::{Access, Options, Port};

@@ -1,7 +1,7 @@
 //! Executes the startup effects of `--autopilot` that contact other machines or the backup target.
 //!
-//! Meanwhile, the peer port publishes this machine's *presence*: whether it has data. A description
-//! in [`MachinePresence::Occupied`] completes a sentence about this machine in a waiting peer's log,
+//! Meanwhile, the peer port publishes this machine's presence. A description in
+//! [`MachinePresence::Occupied`] completes a sentence about this machine in a waiting peer's log,
 //! which says why that peer must not bootstrap a cluster.
 
 #[cfg(feature = "backups")]

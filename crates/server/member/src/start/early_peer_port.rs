@@ -1,13 +1,13 @@
 //! Serves the peer port before the node runs. This has two uses.
 //!
-//! With `--autopilot`, the port reports this machine's *presence*: whether it has data. Other
-//! machines decide from that whether to bootstrap or join a cluster.
+//! With `--autopilot`, the port reports this machine's presence. Other machines decide from that
+//! whether to bootstrap or join a cluster.
 //!
 //! The port also coordinates the conversion of etcd data directories. A member cannot distinguish a
 //! peer that has stopped etcd from one that is only unreachable. So each member announces that it
 //! has switched to etcdd, and the conversion starts once a majority has done so. A converting
-//! member also announces whether it converts for a mixed cluster (with etcd members) or an
-//! etcdd-only cluster, so that the others make the same choice.
+//! member also announces whether it converts for a mixed cluster or an etcdd-only cluster, so that
+//! the others make the same choice.
 
 use std::future::ready;
 use std::time::Duration;

@@ -134,8 +134,7 @@ pub(super) fn wiped_message(id: NodeId, ctx: &MemberContext) -> String {
     format!("member {id} has already been bootstrapped, but {log} contains no raft log")
 }
 
-/// Returns the exit message of a *fenced* member. Such a member must not run, because a restore or
-/// `--force-new-cluster` on another machine has replaced its cluster with a *successor*.
+/// Returns the exit message of a fenced member, whose cluster has been replaced by a successor.
 pub(super) fn fenced_message(fence: &FenceReason, ctx: &MemberContext) -> String {
     let flag = format!("--data-dir {}", shell_quote(&ctx.config.storage.data_dir));
     let log =

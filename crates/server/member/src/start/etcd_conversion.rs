@@ -1,8 +1,7 @@
 //! Takes over an etcd data directory: converts it in place, and prevents etcd from starting on it
 //! again.
 //!
-//! etcd is kept out by the *placeholder*, a `member/snap/db` file that makes etcd reject the
-//! directory.
+//! etcd is kept out by the placeholder at `member/snap/db`.
 
 use std::sync::Arc;
 

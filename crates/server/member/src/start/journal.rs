@@ -1,5 +1,4 @@
-//! Looks up or creates the member's cluster in the journal: the external database that stores the
-//! log with `--consensus=journal`.
+//! Looks up or creates the member's cluster in the journal (`--consensus=journal`).
 
 use ::journal::{Fault, Journal};
 use config::Error;

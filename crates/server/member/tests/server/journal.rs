@@ -1,5 +1,5 @@
-//! Tests of `--consensus=journal`, in which an external store (the journal) replaces the Raft log.
-//! The tests plug in an in-memory journal, as an embedding application would.
+//! Tests of `--consensus=journal`. The tests plug in an in-memory journal, as an embedding
+//! application would.
 
 use std::fs;
 use std::sync::Arc;

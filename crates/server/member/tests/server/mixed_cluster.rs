@@ -1,4 +1,4 @@
-//! Tests of a member that joins an etcd cluster, which makes it a *mixed* cluster. The tests use a
+//! Tests of a member that joins an etcd cluster, which makes it a mixed cluster. The tests use a
 //! fake of etcd's peer HTTP endpoints.
 
 use harness::until;

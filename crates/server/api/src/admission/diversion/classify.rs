@@ -1,9 +1,9 @@
 //! Classifies each request by what a member needs in order to serve it, such as a leader or free
 //! disk space.
 //!
-//! An unhealthy member *diverts* requests: it rejects them so that the client retries on another
-//! member. The classification lets it divert only the requests that it cannot serve. For example, a
-//! member that is low on disk space diverts puts, but still serves reads and deletes.
+//! The classification lets an unhealthy member [divert](super) only the requests that it cannot
+//! serve. For example, a member that is low on disk space diverts puts, but still serves reads and
+//! deletes.
 //!
 //! The RPC table in `calls.rs` selects one of this module's functions for each method that can be
 //! diverted. A function returns `None` if any member can serve the request from its local state, as

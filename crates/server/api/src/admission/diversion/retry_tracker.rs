@@ -1,7 +1,6 @@
 //! Estimates how long a client has been retrying the same call on this member.
 //!
-//! An unhealthy member *diverts* calls: it rejects them so that the client retries on another
-//! member. If the same call keeps arriving, the client probably has no other endpoint, and the
+//! If a [diverted](super) call keeps arriving, the client probably has no other endpoint, and the
 //! member admits the call instead.
 //!
 //! Requests carry no call ID, so retries are recognized by a heuristic. The attempts of one call

@@ -1,5 +1,4 @@
-//! Measures a disk's free space, and manages its *reserve*: a file that only takes up space, and is
-//! removed to free that space when the disk is nearly full.
+//! Measures a disk's free space, and manages its [reserve](super) file.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
