@@ -1,6 +1,5 @@
 //! Tracks the lease checkpoints and checkpoint removals that the leader has proposed but not yet
-//! applied. A checkpoint records a lease's remaining time in the Raft log. A *removal* is a
-//! checkpoint of zero seconds, which restores the full TTL.
+//! applied. A *removal* is a checkpoint of zero seconds, which restores the full TTL.
 //!
 //! A renewal is safe only if no checkpoint of the lease can be committed after it. The next leader
 //! would use that checkpoint, and expire the lease early. So the renewal first waits for a removal.

@@ -1,10 +1,10 @@
 //! Checkpoints the leases that a new leader has *inherited* from the previous leader, until a
-//! keep-alive arrives for them. A checkpoint records a lease's remaining time in the Raft log.
+//! keep-alive arrives for them.
 //!
 //! Every leader change restarts a lease's TTL. If leaders change faster than the lease expires, a
 //! dead client's lease would never expire. So the leader checkpoints inherited leases in rounds, at
-//! 1, 2, 4, 8 … seconds after its *promotion* (the moment it became the leader). The doubling keeps
-//! the number of checkpoints in a long term small.
+//! 1, 2, 4, 8 … seconds after it became the leader. The doubling keeps the number of checkpoints in
+//! a long term small.
 //!
 //! Each round is split into batches of one command each. The batches are spread over time, so that
 //! they do not crowd out client commands.

@@ -3,8 +3,7 @@
 //! As in etcd's lessor, the *primary* is the leader, and a *promotion* is the moment at which this
 //! member becomes the leader.
 //!
-//! A *checkpoint* records a lease's remaining time in the Raft log, so that a new leader does not
-//! restart the full TTL. Before a renewal is acknowledged, the lease's checkpoint must be removed.
+//! Before a renewal is acknowledged, the lease's checkpoint must be removed.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -11,8 +11,7 @@
 //! The leader proposes these like any other command, so that all members revoke a lease at the same
 //! log index.
 //!
-//! A *checkpoint* records a lease's remaining time in the Raft log, so that a new leader does not
-//! restart the full TTL.
+//! Checkpoints keep a new leader from restarting a lease's full TTL.
 //!
 //! # The path of a keep-alive
 //!

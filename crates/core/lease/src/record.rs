@@ -13,9 +13,8 @@ pub struct LeaseRecord {
     pub id: LeaseId,
     /// The granted TTL in seconds, raised to this member's minimum TTL.
     pub ttl_s: i64,
-    /// The remaining time in seconds at the last *checkpoint*, which the leader writes to the Raft
-    /// log so that its successor does not restart the full TTL. It is 0 if there has been no
-    /// checkpoint since the last renewal.
+    /// The remaining time in seconds at the last checkpoint, or 0 if there has been none since the
+    /// last renewal.
     pub remaining_s: i64,
 }
 

@@ -9,8 +9,7 @@ use journal::FaultKind;
 pub struct Requirements {
     /// The member must serve all RPCs, not only those that an etcd learner serves.
     pub voter: bool,
-    /// With `--consensus=journal`, the journal (the external database that stores the log) must
-    /// accept writes.
+    /// With `--consensus=journal`, the journal must accept writes.
     pub journal: bool,
     /// The member must know a leader.
     pub leader: bool,
@@ -33,8 +32,8 @@ impl Requirements {
 /// Why a member cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnavailableReason {
-    /// The member is in a mixed cluster (one with both etcd and etcdd members), and its data
-    /// differs from that of the members that run etcd.
+    /// The member is in a mixed cluster, and its data differs from that of the members that run
+    /// etcd.
     OutOfService,
     /// The member is a learner.
     Learner,

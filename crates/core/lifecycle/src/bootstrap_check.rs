@@ -9,7 +9,7 @@
 //!   match, so Raft would never copy the restored data. An empty member stops, and a restored
 //!   member ignores the empty peer.
 //! - A new cluster has no cluster version yet, and one of its bootstrap members runs etcd. The
-//!   member switches to a *mixed cluster*, in which etcd and etcdd can both be members.
+//!   member switches to a mixed cluster.
 //! - A mixed cluster has no leader, because a majority has converted to an etcdd-only cluster. The
 //!   member stops, and is repaired with a copy of the majority's data.
 //!
@@ -101,8 +101,8 @@ impl BootstrapCheck {
     /// Creates the check for a member that [`Run`](crate::Effect::Run) has started. `ignores_peers`
     /// is whether the member starts without trusting its peers.
     ///
-    /// Returns `None` with `--consensus=journal`. Such a member keeps its log in an external
-    /// database, so it has no votes or acknowledged entries to lose with its own disk.
+    /// Returns `None` with `--consensus=journal`. Such a member keeps its log in the journal, so it
+    /// has no votes or acknowledged entries to lose with its own disk.
     #[must_use]
     pub fn new(flags: StartFlags, ignores_peers: bool) -> Option<Self> {
         let peers_to_query = ignores_peers.then(BTreeMap::new);
@@ -222,7 +222,7 @@ impl BootstrapCheck {
     fn handle_probe_results(&mut self, peers: &[ProbedPeer]) -> Option<Effect> {
         let view = self.view.as_ref()?;
         if view.is_mixed {
-            // Stop if a majority has left the mixed ("open") cluster for an etcdd-only one.
+            // Stop if a majority has left the mixed cluster for an etcdd-only one.
             let is_etcdd_only = |id: NodeId| {
                 peers.iter().any(|peer| peer.member.id == id.0 && peer.is_etcdd_only())
             };

@@ -16,7 +16,7 @@ pub struct ReconfigRules {
     /// The largest cluster size that the consensus implementation supports.
     pub members_max: Option<usize>,
     /// Whether members add themselves at startup and there are no learners, as with
-    /// `--consensus=journal` (which keeps the log in an external database).
+    /// `--consensus=journal`.
     pub members_self_register: bool,
 }
 

@@ -1,8 +1,7 @@
 //! Decides when the leader stores its state as a checkpoint, and trims the journal.
 //!
-//! This applies only to `--consensus=journal`, in which an external database (the *journal*) stores
-//! the log. A *checkpoint* is a full copy of the state in that database, which replaces the entries
-//! before it. Each write carries a [`Fence`], so that it fails once another leader has taken over.
+//! This applies only to `--consensus=journal`, where a checkpoint replaces the entries before it.
+//! Each write carries a [`Fence`], so that it fails once another leader has taken over.
 //!
 //! ```text
 //!   trim ──► store the chunks ──► compare with peers ──► commit ──► wait for readers ──► trim
@@ -11,8 +10,6 @@
 //! If the new checkpoint is wrong, the state can be rebuilt only from the previous checkpoint and
 //! the entries after it. So those are retained until the members have compared their data. They are
 //! also retained for *readers*: members that are still catching up from them.
-//!
-//! [`Published`] is the member's applied state, and the journal's [`Head`] is its metadata record.
 
 use core::time::Duration;
 

@@ -1,9 +1,6 @@
 //! Decides how a member with `--autopilot` starts if it cannot simply resume from its data.
 //!
-//! The autopilot is the mode in which a cluster manages its own membership. The *bootstrap members*
-//! are those in `--autopilot-founders`; user-facing messages call them "founders", which "found"
-//! the cluster. A *timeline* identifies one history of a cluster, from a bootstrap, restore or
-//! forced start.
+//! The bootstrap members are those in `--autopilot-founders`.
 //!
 //! The member asks all known machines what data they have, and decides from the responses:
 //!

@@ -81,7 +81,7 @@ pub enum Effect {
     /// Open the engine that holds the local copy of the state, and lock the directory that stands
     /// in for the Raft log. Report [`Event::LocalCopyOpened`].
     OpenLocalCopy,
-    /// Read the journal's head (its metadata record), and report [`Event::JournalResponded`].
+    /// Read the journal's head, and report [`Event::JournalResponded`].
     ReadHead,
     /// Create the cluster in the journal, unless another member was faster, and report
     /// [`Event::JournalResponded`].
@@ -279,8 +279,7 @@ pub enum Event {
     /// A summary of the opened Raft log.
     Opened(LogSummary),
     /// The engine is open. The field is the last index that the member is known to have stored: the
-    /// engine's applied index or the high-water mark, whichever is higher. The high-water mark is a
-    /// separately stored log index that the member has synced.
+    /// engine's applied index or the high-water mark, whichever is higher.
     EngineOpened(Index),
     /// The cluster that the flags would bootstrap.
     InitialClusterResolved(InitialCluster),
@@ -395,8 +394,7 @@ pub enum StartRefusal {
     /// A member with `--machine-dir` has found an etcd data directory. etcd does not maintain the
     /// registry, so a conversion would lose the revocations in it.
     RegistryLost,
-    /// The member is *fenced*: it must stay down, because its cluster was restored or forced
-    /// elsewhere.
+    /// The member is fenced, and must stay down.
     Fenced(Box<FenceReason>),
     /// `--force-new-cluster` is missing after an interrupted forced start, or the flag is set but
     /// is not safe to obey.

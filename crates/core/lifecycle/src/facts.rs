@@ -205,7 +205,7 @@ pub struct MemberView {
     pub last: Position,
     /// The timeline of the applied state.
     pub timeline: Arc<Timeline>,
-    /// Whether the cluster is a mixed cluster, which etcd can join.
+    /// Whether the cluster is mixed.
     pub is_mixed: bool,
     /// Whether the cluster is so new that it can still become a mixed cluster. See
     /// [`Published::is_undecided`].

@@ -1,9 +1,7 @@
 //! The fencing rules: when a member must stop for good, because its cluster was replaced.
 //!
-//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
-//! (`--force-new-cluster`) starts a new one. A *successor* is a cluster that was forced or restored
-//! from the member's own timeline. If a member finds a successor at one of its peer URLs, it may be
-//! *fenced*: it exits, and refuses to start again.
+//! A *successor* is a cluster that was forced or restored from the member's own timeline. If a
+//! member finds a successor at one of its peer URLs, it may be fenced:
 //!
 //! | the successor was created by | the member |
 //! |---|---|

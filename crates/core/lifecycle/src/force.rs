@@ -1,8 +1,7 @@
 //! Decides whether `--force-new-cluster` takes effect, so that a leftover flag does not destroy a
 //! working cluster.
 //!
-//! To *force* is to remove all other members, and start a new timeline (cluster history). The
-//! *autopilot* is the mode in which a cluster manages its own membership.
+//! To *force* is to remove all other members, and start a new timeline.
 //!
 //! A start with the flag stores a random token, and a start without it removes the token. While the
 //! token exists, the flag counts as *repeated*: it may be a leftover, or it may be needed again. An
@@ -83,8 +82,8 @@ pub enum LastStart {
     },
 }
 
-/// The inputs for deciding whether a member forces, or is *fenced* (kept down because its cluster
-/// was restored or forced elsewhere). They are read before the member opens its data.
+/// The inputs for deciding whether a member forces, or is fenced. They are read before the member
+/// opens its data.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryInputs {
     /// `None` if no flag asks this member to force.

@@ -6,16 +6,6 @@
 //!   the journal's head ─────────►└───────────┘──► exit, with a reason
 //! ```
 //!
-//! The crate uses a few concepts that etcd does not have:
-//!
-//! - A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
-//!   (`--force-new-cluster`) starts a new one.
-//! - A *successor* is a cluster that was restored or forced from a member's timeline. It can
-//!   *fence* the member, which then exits and refuses to start again.
-//! - The *journal* is an external database that replaces the Raft log with `--consensus=journal`.
-//! - The *autopilot* is the mode in which a cluster manages its own membership.
-//! - A *mixed cluster* can contain both etcd and etcdd members.
-//!
 //! The table names the crate or module that drives each decision:
 //!
 //! | module | decides | driven by |

@@ -1,12 +1,8 @@
 //! Decides how a member starts, based on whether its peers run etcd or etcdd, and in which
 //! versions.
 //!
-//! A cluster is either *mixed*, so that etcd can be a member, or *etcdd-only*. A member must choose
-//! the same mode as its peers when it bootstraps, joins, or *converts* an etcd data directory to
-//! etcdd's format.
-//!
-//! User-facing messages and some released names use other words: an "open" cluster is mixed, a
-//! "closed" one is etcdd-only, a "founder" is a bootstrap member, and a "program" is etcd or etcdd.
+//! A cluster is either mixed or etcdd-only. A member must choose the same mode as its peers when it
+//! bootstraps, joins, or converts an etcd data directory to etcdd's format.
 
 use alloc::borrow::ToOwned;
 use alloc::format;

@@ -1,6 +1,5 @@
-//! Maintains the member list with `--consensus=journal`, in which an external database (the
-//! *journal*) stores the log. Each member adds itself after it starts, and the leader removes
-//! (*expires*) members that have stopped responding.
+//! Maintains the member list with `--consensus=journal`. Each member adds itself after it starts,
+//! and the leader removes (*expires*) members that have stopped responding.
 //!
 //! The list plays no role in committing entries. It only tells members and clients where the
 //! members are.
@@ -97,7 +96,7 @@ pub struct RegistrationObservation {
     /// The term and the active peers, if this member is the leader and has applied all entries of
     /// earlier terms.
     pub leadership: Option<(Term, Vec<NodeId>)>,
-    /// The journal's head (its metadata record), as of the member's last journal call.
+    /// The journal's head, as of the member's last journal call.
     pub head: Option<Head>,
 }
 
@@ -262,8 +261,8 @@ impl MemberRegistration {
     fn expire_inactive_members(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
         let local_id = self.local_id();
         let pause = Effect::Pause(self.config.election_timeout);
-        // This member may have caught up from a checkpoint (a snapshot) that contains its removal,
-        // without ever applying the entry that removed it.
+        // This member may have caught up from a checkpoint that contains its removal, without ever
+        // applying the entry that removed it.
         if obs.members.removed.contains(&local_id) {
             return vec![Effect::Stop(StopReason::Removed)];
         }

@@ -1,7 +1,7 @@
 //! The startup state machine: decides what a member does with a given data directory and flags.
 //!
-//! A start has these steps. The functions of [`Lifecycle`] and the variants of [`Effect`] are in the
-//! same order, and the [crate documentation](crate) defines the terms.
+//! A start has these steps. The functions of [`Lifecycle`] and the variants of [`Effect`] are in
+//! the same order.
 //!
 //! 1. Wait until no other process uses the data directory, and read its records.
 //! 2. Ask the peers whether the member may start. The tables in [`force`](crate::force) and
@@ -35,8 +35,8 @@
 //! | no data from a journal | a journal, `new` | creates the cluster if needed, and registers |
 //! | anything else | a journal | registers if the journal has its cluster; otherwise refuses |
 //!
-//! `new` and `existing` are the values of `--initial-cluster-state`. The high-water mark is a log
-//! index that the member is known to have synced.
+//! `new` and `existing` are the values of `--initial-cluster-state`. The high-water mark is a
+//! separately stored log index that the member is known to have synced.
 //!
 //! A storage implementation rejects a directory that a different implementation has written, and a
 //! member with a journal rejects an etcd data directory. With `--autopilot`, the table in

@@ -1,5 +1,4 @@
-//! The reasons why a running member stops. In this file, the *engine* is the storage engine, and a
-//! `Fault` is a disk error or data corruption.
+//! The reasons why a running member stops.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -51,12 +50,11 @@ pub enum StopReason {
         /// The conflicting position in the leader's log.
         seen: Position,
     },
-    /// The journal, the external database that stores the log with `--consensus=journal`, lacks
-    /// entries that it has acknowledged.
+    /// The journal lacks entries that it has acknowledged.
     #[error("the journal's database has lost acknowledged entries: {0}")]
     JournalLoss(Loss),
-    /// This member has converted its etcd data directory for a mixed ("open") cluster, which etcd
-    /// members can still join. But a majority has converted for an etcdd-only ("closed") cluster.
+    /// This member has converted its etcd data directory for a mixed cluster, but a majority has
+    /// converted for an etcdd-only cluster.
     #[error(
         "a majority of the voters has left etcd for a closed cluster, so this member needs a copy \
          of their data"

@@ -1,10 +1,7 @@
 //! Monitors the peer URLs of a running member for clusters on other timelines.
 //!
-//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
-//! (`--force-new-cluster`) starts a new one. If the member's cluster was replaced in that way, the
-//! monitor *fences* the member: it stops it for good. There is one exception. If the old cluster
-//! confirms its quorum after it has seen a restore, the two clusters *coexist*, and the monitor
-//! only reports the conflict.
+//! If a restore or a forced start has replaced the member's cluster, the monitor fences the member.
+//! For a [coexisting](crate::fencing) restore, it only reports the conflict.
 //!
 //! The monitor keeps the member's [`TimelineRecord`] up to date, reports conflicts, and applies the
 //! rules of [`fencing`](crate::fencing) and [`force`](crate::force). It also verifies a peer's

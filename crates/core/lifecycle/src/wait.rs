@@ -40,8 +40,7 @@ pub enum WaitReason {
     Restore,
     /// The member is fetching the member list from the peers in its flags.
     MemberList,
-    /// With `--consensus=journal`, the member is waiting for the journal, the external database
-    /// that stores the log. Holds the database's last error, if any.
+    /// The member is waiting for the journal. Holds the database's last error, if any.
     Journal(Option<FaultKind>),
     /// The member was restored alone, and the cluster of its snapshot was working at this peer URL.
     SourceCluster(String),

@@ -1,8 +1,7 @@
 //! A consistency check between two tables of the keyspace.
 //!
-//! The `revisions` table holds every version of every key. The `heads` table holds one *head* per
-//! key, which describes the key's newest version, and may contain an inline copy of it. Reads start
-//! from `heads`, but keyspace hashes cover only `revisions`, so they cannot detect a wrong head.
+//! A key's [head](crate) may contain an inline copy of its newest version. Reads start from the
+//! `heads` table, but keyspace hashes cover only `revisions`, so they cannot detect a wrong head.
 
 use core::ops::Bound;
 

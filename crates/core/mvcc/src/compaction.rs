@@ -1,8 +1,7 @@
 //! Compaction: removes the history below the compacted revision.
 //!
 //! The `revisions` table holds every version, each with a link to the version that it supersedes.
-//! The `history` table indexes superseded versions by key, and a key's *head* points to its newest
-//! version. A [`Group`] is the write batch that receives the deletions.
+//! The `history` table indexes superseded versions by key. The deletions go into a [`Group`].
 
 use alloc::vec::Vec;
 use core::ops::Bound;

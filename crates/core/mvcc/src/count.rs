@@ -1,10 +1,10 @@
 //! Counts the keys in a range, for the `count` field of a range response.
 //!
-//! The keyspace is divided into blocks of adjacent keys. A *fence* (`fences.rs`) stores the number
-//! of live keys in each block, so a count scans only the blocks at the two ends of a range.
+//! The fences (`fences.rs`) count the live keys in each block, so a count scans only the blocks at
+//! the two ends of a range.
 //!
-//! Those scans read the `heads` table. It has one *head* per key, which describes the key's newest
-//! version. A deleted key keeps its head until its tombstone is compacted.
+//! Those scans read the `heads` table. A deleted key keeps its head until its tombstone is
+//! compacted.
 
 use alloc::vec::Vec;
 use core::ops::Bound;

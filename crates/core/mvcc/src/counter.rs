@@ -1,8 +1,8 @@
 //! Counts the keys in a range while reusing a scan of its first keys, such as one page of a
 //! paginated list.
 //!
-//! The keyspace is divided into blocks of adjacent keys, and the store's *fences* hold the number
-//! of live keys in each block. So only the first and the last block of a range need to be scanned.
+//! Because of the store's [fences](crate), only the first and the last block of a range need to be
+//! scanned.
 
 use alloc::vec::Vec;
 use core::ops::Bound;

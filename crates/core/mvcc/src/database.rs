@@ -1,8 +1,7 @@
 //! Exports and imports the keyspace in the format of the `key` bucket in etcd's bbolt database.
 //!
-//! An import writes through a [`Group`], which builds one write batch. For each version, it also
-//! updates the key's *head*, which describes the key's newest version, and the *fences*, which
-//! count the keys in each block of adjacent keys.
+//! An import writes through a [`Group`]. For each version, it also updates the key's head and the
+//! fences.
 
 use core::ops::Bound;
 

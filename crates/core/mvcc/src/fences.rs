@@ -1,8 +1,8 @@
 //! Key counts for blocks of adjacent keys, so that counting a range does not scan it.
 //!
-//! The keyspace is partitioned into blocks. A *fence* holds a block's first key and counts its
-//! *heads*, the entries of the `heads` table. Every live key has a head, and so does a deleted key
-//! until its tombstone is compacted.
+//! The keyspace is partitioned into blocks. Each fence holds its block's first key, and counts the
+//! block's heads. Every live key has a head, and so does a deleted key until its tombstone is
+//! compacted.
 //!
 //! In memory, consecutive fences are grouped into copy-on-write *chunks*. A fence's position is a
 //! pair: the index of its chunk, and its index within that chunk.

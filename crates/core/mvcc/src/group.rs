@@ -1,10 +1,7 @@
 //! The write path: applies a group of commands to the keyspace, and collects their changes in one
 //! write batch for the storage engine.
 //!
-//! A key's *head* is its entry in the `heads` table, which describes its newest version. The
-//! *fences* count the keys in each block of adjacent keys. A command that is too large for memory
-//! is written in several chunks, which the public API calls *pieces*. A [`Fault`] is a disk error
-//! or data corruption.
+//! A command that is too large for memory is written in several chunks.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -72,8 +69,7 @@ pub struct Group {
     finished_bytes: usize,
     /// The memory used by the current command since its last written chunk.
     command_bytes: usize,
-    /// Whether a command is being written in chunks (pieces). That command is the last one of the
-    /// group.
+    /// Whether a command is being written in chunks. That command is the last one of the group.
     has_pieces: bool,
     /// A summary of the chunked command's changes, whose events are dropped.
     large_revision: Option<LargeRevision>,

@@ -1,5 +1,5 @@
-//! A cache of the heads of recently written keys. A key's *head* is the metadata of its newest
-//! version, which every put and delete needs.
+//! A cache of the [heads](crate) of recently written keys. Every put and delete needs its key's
+//! head.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -8,8 +8,8 @@
 //!                           └──► finish ──► Batch, Store, Heads      (written, then published)
 //! ```
 //!
-//! The inputs are a view (a consistent read) of the engine, and the puts and deletes of commands. A
-//! [`Group`] is a sequence of commands that share one write batch. The outputs are:
+//! The inputs are a view of the engine, and the puts and deletes of commands. A [`Group`] is a
+//! sequence of commands that share one write batch. The outputs are:
 //!
 //! - stored records, which are already in wire format, so that responses include them without
 //!   encoding;
@@ -18,7 +18,7 @@
 //!
 //! A key's *head* is its entry in the `heads` table, which describes its newest version. [`Heads`]
 //! caches these entries. A *fence* counts the keys in a block of adjacent keys, so that counting a
-//! range does not scan it. A [`Fault`] is a disk error or data corruption.
+//! range does not scan it.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,5 @@
-//! A write buffer on top of a view (a consistent read) of the storage engine, so that a batch can
-//! read its own uncommitted changes.
+//! A write buffer on top of a view of the storage engine, so that a batch can read its own
+//! uncommitted changes.
 
 mod changes;
 

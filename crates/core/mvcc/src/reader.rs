@@ -1,9 +1,7 @@
 //! The read path: gets and range scans, at the newest revision or an older one.
 //!
-//! A read starts at the key's *head*, its entry in the `heads` table, which describes its newest
-//! version and may contain it inline. Older versions are found through the `history` table. See
-//! `tables.rs` for the layout. A [`Fault`] is a disk error or data corruption in the storage
-//! engine.
+//! A read starts at the key's [head](crate), which may contain the newest version inline. Older
+//! versions are found through the `history` table. See `tables.rs` for the layout.
 
 use alloc::vec::Vec;
 use core::mem;

@@ -1,6 +1,5 @@
-//! The keyspace's in-memory state, [`Store`], and the [`Snapshot`] that pairs it with a view (a
-//! consistent read) of the storage engine. A [`Fault`] is a disk error or data corruption in that
-//! engine.
+//! The keyspace's in-memory state, [`Store`], and the [`Snapshot`] that pairs it with a view of the
+//! storage engine.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -30,9 +29,8 @@ const NEVER_COMPACTED: Revision = Revision(-1);
 
 /// Appended to the stored revision once the store contains a key longer than
 /// [`PLAIN_KEY_BYTES_MAX`](crate::PLAIN_KEY_BYTES_MAX). Older releases, which would misread such
-/// keys, then fail to parse the revision and stop. The cluster's command level (its set of enabled
-/// features) is not a sufficient guard, because a restored snapshot can contain long keys at any
-/// level.
+/// keys, then fail to parse the revision and stop. The cluster's command level is not a sufficient
+/// guard, because a restored snapshot can contain long keys at any level.
 const LONG_KEYS_MARKER: &[u8] = b"long keys";
 
 /// The keyspace's in-memory state: revisions, size and key counts. It is small and cheap to clone.

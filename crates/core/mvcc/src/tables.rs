@@ -1,9 +1,7 @@
 //! The keyspace's layout in the storage engine: its tables, and the format of their keys and
 //! values.
 //!
-//! The `revisions` table holds every version, in revision order. The other tables index it. A key's
-//! *head* describes its newest version, `history` lists its older versions, and a *fence* counts
-//! the live and deleted keys in a block of adjacent keys.
+//! The `revisions` table holds every version, in revision order. The other tables index it.
 //!
 //! ```text
 //!   revisions   main u64 BE · sub u32 BE     → flags · previous main · previous sub · KeyValue
@@ -133,7 +131,7 @@ const ESCAPED_ZERO: [u8; 2] = [0x00, 0xff];
 /// Precedes the hash of a long key. No escaped key starts with these bytes.
 const HASHED_KEY_PREFIX: [u8; 2] = [0x00, 0x02];
 
-/// Returns the [`Fault`] (a disk or data error) for a malformed record in `table`.
+/// Returns the [`Fault`] for a malformed record in `table`.
 pub(crate) fn corrupt_table(table: Table, description: impl core::fmt::Display) -> Fault {
     Fault::Corrupt { file: format!("table {}", table.name), what: format!("{description}") }
 }

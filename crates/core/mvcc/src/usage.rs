@@ -55,9 +55,9 @@ impl Reader<'_> {
         Ok(Usage { keys, bytes: bytes.saturating_mul(keys) / sampled, estimated: true })
     }
 
-    /// Picks keys that are evenly spread over the interval. A key's *rank* is its index within the
-    /// interval. The store's `fences` hold the newest key count for each block of adjacent keys, so
-    /// only the blocks that contain a picked rank are scanned.
+    /// Samples keys that are evenly spread over the interval. A key's *rank* is its index within
+    /// the interval. The fences hold the newest key counts, so only the blocks that contain a
+    /// sampled rank are scanned.
     pub(crate) fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
         let fences = &self.store.fences;
         let mut sample_ranks = sample_ranks(self.count(interval, self.newest())?).peekable();

@@ -1,11 +1,11 @@
 //! Tracks this member's in-flight proposals until they commit, and detects those that were lost in
 //! a leader change, so that the node can retry them safely.
 //!
-//! An *attempt* is one submission of a proposal, which is identified by its [`Ticket`] (request
-//! ID). An attempt that is *bound* to a term yields at most one entry, and that entry has the same
-//! term (see `binding.rs`). Committed entries reach the state machine without gaps, and their terms
-//! never decrease. So when a member sees a committed entry of a later term, it has seen every entry
-//! of the earlier term that will ever commit. An attempt that was not among them is lost, and its
+//! An *attempt* is one submission of a proposal, which is identified by its [`Ticket`]. An attempt
+//! that is bound to a term yields at most one entry, and that entry has the same term (see
+//! `binding.rs`). Committed entries reach the state machine without gaps, and their terms never
+//! decrease. So when a member sees a committed entry of a later term, it has seen every entry of
+//! the earlier term that will ever commit. An attempt that was not among them is lost, and its
 //! proposal can be retried. A snapshot skips entries, so it leaves the outcome unknown.
 //!
 //! It is always safe to stop tracking a proposal: the proposal is then simply not retried.

@@ -3,12 +3,9 @@
 //! (`attempts.rs`).
 //!
 //! A leader advertises support for this (the *offer*) in its appends and heartbeats. Its followers
-//! then put a sequence number on each frame (encoded message) of proposals, and the leader drops
-//! duplicates. The table of sequence numbers need not be durable, because a member that restarts
-//! never leads the same term again.
-//!
-//! The [`Intake`] says whether this member accepts commands. It is closed while the disk is nearly
-//! full.
+//! then put a sequence number on each frame of proposals, and the leader drops duplicates. The
+//! table of sequence numbers need not be durable, because a member that restarts never leads the
+//! same term again.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -59,7 +56,7 @@ impl BoundProposalSender {
     }
 
     /// Returns the effect that sends the batch to the leader, bound to `term`. `timeline_tag`
-    /// identifies the cluster history that this member belongs to.
+    /// identifies this member's timeline.
     pub(crate) fn forward(
         &mut self,
         leader: NodeId,

@@ -1,9 +1,4 @@
 //! The outputs of a node: actions that its caller must perform.
-//!
-//! A *ticket* is an ID: [`Ticket`] identifies a client request, [`WriteTicket`] a log write, and
-//! [`SpoolTicket`] a received snapshot that the caller has buffered. A [`Marker`] is Raft's
-//! snapshot metadata: a log position, and the cluster configuration at that position. A *frame* is
-//! an encoded Raft message.
 
 use alloc::vec::Vec;
 use core::time::Duration;

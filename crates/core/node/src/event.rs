@@ -1,8 +1,4 @@
 //! The inputs of a node: client requests, peer messages, and the results of its effects.
-//!
-//! A [`Marker`] is Raft's snapshot metadata: a log position, and the cluster configuration at that
-//! position. A *frame* is an encoded Raft message. To *trim* the log is to discard its oldest
-//! entries.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -190,8 +186,7 @@ pub enum Event {
         /// The marker of that effect.
         marker: Marker,
     },
-    /// Sets the timeline of the applied state. A timeline is one history of the cluster, since a
-    /// bootstrap, restore or forced start. The node then drops messages from other timelines.
+    /// Sets the timeline of the applied state. The node then drops messages from other timelines.
     Timeline(Arc<Timeline>),
     /// Allows the node to vote for a peer and to follow it. This matters only for a node that was
     /// created with [`distrusting`](crate::Node::distrusting).

@@ -16,8 +16,7 @@ use crate::{Effect, Intake};
 pub(crate) struct FailoverState {
     /// The proposals that may need a retry after a leader change.
     pub(crate) inflight: InflightProposals,
-    /// As a follower: forwards proposals that are *bound* to a term, which means that the leader
-    /// appends them at most once, and only in that term.
+    /// As a follower: forwards proposals that are bound to a term.
     pub(crate) sender: BoundProposalSender,
     /// As the leader: appends the bound proposals of followers.
     pub(crate) receiver: BoundProposalReceiver,

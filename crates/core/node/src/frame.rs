@@ -9,13 +9,10 @@
 //! Frames also carry two flags that consensus does not know about. They use fields of appends and
 //! heartbeats that etcd neither sets nor reads:
 //!
-//! - `reject` is set if the leader's [`Intake`] is closed: it accepts no commands, because its disk
-//!   is nearly full.
-//! - `reject_hint` is 1 if the leader supports *bound* proposals, which it appends at most once,
-//!   and only in a given term. This flag is called the *offer*.
+//! - `reject` is set if the leader's [`Intake`] is closed.
+//! - `reject_hint` is 1 if the leader offers to bind proposals to a term (`binding.rs`).
 //!
-//! A [`Marker`] is `raftpb.SnapshotMetadata`, and a [`ReadTicket`] is the ID of a read index
-//! request.
+//! A [`Marker`] is encoded as `raftpb.SnapshotMetadata`.
 //!
 //! Version 2 is used only for forwarded proposals with a [`TermBinding`], and is sent only to a
 //! leader that has made the offer. A binary without support for bindings rejects this version, so a
@@ -138,7 +135,7 @@ pub fn encode(message: &Message, intake: Intake) -> Bytes {
 }
 
 /// Like [`encode`], but appends the [tag](recovery::TimelineGate::tag) that identifies the sender's
-/// timeline (the cluster history that it belongs to).
+/// timeline.
 pub(crate) fn encode_tagged(message: &Message, intake: Intake, timeline_tag: &[u8]) -> Bytes {
     to_frame(VERSION, &to_wire_with_intake(message, intake), timeline_tag)
 }
@@ -222,9 +219,8 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<DecodedFram
 }
 
 /// Builds the header with which a member passes a checkpoint to its own node, in an
-/// [`Event::SnapshotReceived`](crate::Event::SnapshotReceived). A checkpoint is a snapshot that the
-/// member has fetched from a journal (a log in an external database). Its marker need not list
-/// voters.
+/// [`Event::SnapshotReceived`](crate::Event::SnapshotReceived). The marker of a journal's
+/// checkpoint need not list voters.
 #[must_use]
 pub fn checkpoint_header(id: NodeId, marker: &Marker) -> Bytes {
     let term = Some(marker.position.term);

@@ -1,6 +1,5 @@
-//! Admission control for the Raft log: keeps commands out of the log while the member's disk is
-//! nearly full. The *intake* is the switch for this: it is open while commands are accepted, and
-//! closed otherwise.
+//! Admission control for the Raft log: the [`Intake`] keeps commands out of the log while the
+//! member's disk is nearly full.
 
 use alloc::vec::Vec;
 
@@ -98,9 +97,8 @@ impl LogAdmission {
         Some(message)
     }
 
-    /// Truncates entries from a journal (a log in an external database) at the first one that must
-    /// not enter the local log. `term` is the leader's term. Without a leader, all entries count as
-    /// belonging to earlier terms.
+    /// Truncates entries from a journal at the first one that must not enter the local log. `term`
+    /// is the leader's term. Without a leader, all entries count as belonging to earlier terms.
     pub(crate) fn admit_journal_entries(&mut self, entries: &mut Vec<Entry>, term: Option<Term>) {
         if entries.is_empty() {
             return;

@@ -42,15 +42,15 @@
 //!
 //! # Journals
 //!
-//! With `--consensus=journal`, the authoritative log is a *journal* in an external database, and
-//! the local log is only a cache. The node passes journal calls from consensus through to its
-//! caller ([`Node::poll_journal`]). All other differences between the kinds of consensus are in
+//! With `--consensus=journal`, the authoritative log is the journal, and the local log is only a
+//! cache. The node passes journal calls from consensus through to its caller
+//! ([`Node::poll_journal`]). All other differences between the kinds of consensus are in
 //! `policy.rs`.
 //!
 //! # Out of scope
 //!
-//! The node does not know what commands mean, how consensus is implemented, how frames (encoded
-//! Raft messages) reach peers, or how data is stored.
+//! The node does not know what commands mean, how consensus is implemented, how frames reach peers,
+//! or how data is stored.
 //!
 //! # Where to start
 //!

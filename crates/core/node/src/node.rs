@@ -1,16 +1,4 @@
 //! [`Node`] connects consensus with clients, the Raft log, the state machine and peers.
-//!
-//! Terms in this file:
-//!
-//! - A *ticket* is the ID of a request, and a *frame* is an encoded Raft message.
-//! - A [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that
-//!   position.
-//! - The [`Intake`] says whether the log accepts commands. It is closed while the disk is nearly
-//!   full.
-//! - A *bound* proposal is one that the leader appends at most once, and only in a given term.
-//! - A [`Verdict`] says whether the state machine has accepted a configuration change.
-//! - A *journal* is a log in an external database, which some consensus implementations use instead
-//!   of Raft.
 
 mod snapshot_transfer;
 
@@ -89,8 +77,7 @@ pub struct Node {
     ack_watermark: Option<AckWatermark>,
     /// `None` if all peers are trusted.
     trusted_peers: Option<TrustedPeers>,
-    /// Tags outgoing frames with this member's timeline (its cluster history since a bootstrap,
-    /// restore or forced start), and rejects frames from other timelines.
+    /// Tags outgoing frames with this member's timeline, and rejects frames from other timelines.
     timeline_gate: TimelineGate,
     /// The position of the last entry delivered to the state machine.
     committed: Position,
@@ -325,9 +312,8 @@ impl Node {
         self.effects.pop_front()
     }
 
-    /// Returns the next request to the journal, the external log that some consensus
-    /// implementations use. After [`poll`](Self::poll) returns `None`, call this until it returns
-    /// `None` too.
+    /// Returns the next request to the journal. After [`poll`](Self::poll) returns `None`, call
+    /// this until it returns `None` too.
     pub fn poll_journal(&mut self) -> Option<JournalEffect> {
         self.consensus.poll_journal()
     }

@@ -1,5 +1,5 @@
-//! The ways in which a node behaves differently under Raft and under a journal (a log in an
-//! external database). No other module checks which kind of consensus is in use.
+//! The ways in which a node behaves differently under Raft and under a journal. No other module
+//! checks which kind of consensus is in use.
 
 use consensus::Consensus;
 

@@ -2,7 +2,7 @@
 //!
 //! Proposals accumulate until the node is polled, so that proposals that arrive together go to
 //! consensus as one batch. As in etcd, they stay queued while no leader is known, until their
-//! clients give up. A proposal's [`Ticket`] is its request ID.
+//! clients give up.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

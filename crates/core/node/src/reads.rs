@@ -8,8 +8,7 @@
 //! A read that arrives during a round waits for the next one, because a round's index is valid only
 //! for reads that began before the round.
 //!
-//! A [`Ticket`] is the ID of a client's read, and a [`ReadTicket`] is the ID of a read index
-//! request. A read is *withdrawn* if its client has stopped waiting.
+//! A read is *withdrawn* if its client has stopped waiting.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;

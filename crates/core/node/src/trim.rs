@@ -5,9 +5,8 @@
 //! further behind, as long as that is cheaper than a snapshot and there is enough disk space.
 //!
 //! A trim always ends at a *trim point*: a position for which the cluster configuration was
-//! recorded. The log replaces the trimmed entries with a [`Marker`], Raft's snapshot metadata,
-//! which stores that position and configuration. A *step* is the minimum amount that a trim
-//! removes.
+//! recorded. The log replaces the trimmed entries with a [`Marker`], which stores that position and
+//! configuration. A *step* is the minimum amount that a trim removes.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

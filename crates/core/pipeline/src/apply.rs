@@ -1,12 +1,8 @@
 //! The pipeline stage that owns the state machine, and applies committed entries to it.
 //!
-//! The *orderer* is the stage that runs the Raft node. It sends work to this stage, and receives
-//! the completion reports. At low load, it runs this stage *inline*, on its own thread. The state
-//! machine can classify a request as *urgent*. Such a request may overtake queued entries that
-//! cannot change its result.
-//!
-//! A [`Marker`] is Raft's snapshot metadata, and a [`SpoolTicket`] is the ID of a received
-//! snapshot. [`Verdicts`] lists which configuration changes the state machine has accepted.
+//! The orderer sends work to this stage, and receives the completion reports. At low load, it runs
+//! this stage inline. The state machine can classify a request as *urgent*. Such a request may
+//! overtake queued entries that cannot change its result.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

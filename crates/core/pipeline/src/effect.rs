@@ -1,8 +1,5 @@
 //! The effects that the write pipeline requests from its environment, which is either the real
 //! server or the simulator.
-//!
-//! A [`Ticket`] is the ID of a client request, and a [`SpoolTicket`] is the ID of a received
-//! snapshot. A [`Marker`] is Raft's snapshot metadata.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -35,9 +32,9 @@ pub enum Effect<'a> {
         /// How long an entry has waited for this member's disk.
         lag: Duration,
     },
-    /// Start a call to the journal (the log in an external database) without blocking, and pass its
-    /// result to the node as [`OrderWork::Journal`](crate::OrderWork::Journal). Only a node that
-    /// uses a journal requests this.
+    /// Start a call to the journal without blocking, and pass its result to the node as
+    /// [`OrderWork::Journal`](crate::OrderWork::Journal). Only a node that uses a journal requests
+    /// this.
     Journal(JournalEffect),
     /// The leader or this member's Raft role has changed.
     Leadership(Leadership),

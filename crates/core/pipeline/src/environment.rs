@@ -1,12 +1,5 @@
 //! The interface between the write pipeline and its runtime: the real server (`host`) or the
 //! simulator.
-//!
-//! The pipeline has three stages, which are called *owners*: the orderer runs the Raft node, the
-//! log writer writes the Raft log, and the applier runs the state machine. At low load, the
-//! orderer's thread can run the other two *inline*.
-//!
-//! A [`Ticket`] is the ID of a client request, and a [`SpoolTicket`] is the ID of a received
-//! snapshot. A [`Marker`] is Raft's snapshot metadata.
 
 use machine::{Snapshot, StateMachine};
 use node::{Marker, SpoolTicket, Ticket};

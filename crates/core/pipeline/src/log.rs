@@ -1,7 +1,4 @@
 //! The pipeline stage that owns the Raft log, and writes it with group commit.
-//!
-//! The Raft node identifies each write by a [`WriteTicket`], an ascending number. A [`Marker`] is
-//! Raft's snapshot metadata, and a [`Fault`] is a disk error.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

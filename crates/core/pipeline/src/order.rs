@@ -1,9 +1,7 @@
 //! The pipeline stage that owns the Raft [`Node`]. It feeds events to the node, and routes the
 //! node's effects.
 //!
-//! The other two stages are the log writer and the applier, which runs the state machine. If one of
-//! them is idle, this stage can run it *inline*, on its own thread. A [`Ticket`] is the ID of a
-//! client request, and a [`Marker`] is Raft's snapshot metadata.
+//! If the log writer or the applier is idle, this stage can run it *inline*, on its own thread.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -120,8 +118,8 @@ impl<M: StateMachine> Orderer<M> {
             while let Some(effect) = self.node.poll() {
                 self.dispatch(environment, effect)?;
             }
-            // Start journal calls before applying, so that the journal (an external log) stores the
-            // next batch while the state machine applies the previous one.
+            // Start journal calls before applying, so that the journal stores the next batch while
+            // the state machine applies the previous one.
             while let Some(effect) = self.node.poll_journal() {
                 environment.perform(Effect::Journal(effect))?;
             }

@@ -1,6 +1,5 @@
 //! The entry points for the threads of the three pipeline stages, and the rules for running a stage
-//! inline on another thread. The *orderer* drives the Raft node, the *log writer* writes and syncs
-//! the Raft log, and the *applier* applies committed entries to the state machine.
+//! inline on another thread.
 //!
 //! A single request passes through all three stages on several members, and waking a thread takes
 //! longer than each of these steps. So a thread that has work for an idle stage takes that stage
@@ -87,8 +86,7 @@ pub fn report_written<E: Environment>(
     deliver_reports(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
 }
 
-/// Reports the result of a call to the journal (the log in an external database) to the node. Runs
-/// on the journal's thread.
+/// Reports the result of a call to the journal to the node. Runs on the journal's thread.
 ///
 /// # Errors
 ///

@@ -1,9 +1,5 @@
 //! Prepares the Raft log at startup: bootstraps a new cluster, reconciles the log with the storage
 //! engine, or resets the log after a repair has replaced the engine's data with a copy from a peer.
-//!
-//! [`Opened`] is an open log with a summary of its contents, in which `runs` lists the first index
-//! of each term. A [`Marker`] is Raft's snapshot metadata, which includes the index and term of the
-//! last applied entry. A [`Fault`] is a disk or data error.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,6 +1,5 @@
-//! Tags outgoing peer messages with the sender's timeline, and checks the tags of incoming ones. A
-//! timeline identifies one history of a cluster, so this keeps a restored or forced cluster from
-//! exchanging data with the original.
+//! Tags outgoing peer messages with the sender's timeline, and checks the tags of incoming ones.
+//! This keeps a restored or forced cluster from exchanging data with the original.
 //!
 //! A peer message is a version byte followed by protobuf. The tag is an extra protobuf field at the
 //! end, which etcd and older releases skip. So every transport carries it unchanged.

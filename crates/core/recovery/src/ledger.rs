@@ -1,5 +1,5 @@
 //! The replicated record of a cluster's own backups. It lets the cluster detect that another
-//! cluster writes to the same backup target (a directory or a bucket).
+//! cluster writes to the same backup target.
 //!
 //! Before the manifest of a backup is written, the cluster commits an ID for that backup, called
 //! its *identity*. A clone of the cluster, or a cluster whose disks were rolled back, lacks the

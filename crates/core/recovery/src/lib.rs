@@ -1,8 +1,8 @@
 //! The rules for disaster recovery and backups, as pure functions.
 //!
 //! Cluster and member IDs survive `--force-new-cluster`, and a restore or a bootstrap can produce
-//! the same IDs again. So only a [`Timeline`], which identifies one history of a cluster, shows
-//! whether two members or backups have the same history.
+//! the same IDs again. So only a [`Timeline`] shows whether two members or backups have the same
+//! history.
 //!
 //! Backups are saved to a *target*, a directory or a bucket. A *chain* is a full backup and the
 //! incremental backups that follow it.

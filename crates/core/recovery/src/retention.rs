@@ -5,8 +5,7 @@
 //! total in the backups and credential records that they write. Downtime is not counted, so expiry
 //! can be late, but never early.
 //!
-//! Backups are numbered, and saved to a *target* (a directory or a bucket). A *chain* is a full
-//! backup and the incremental backups that follow it.
+//! Backups are numbered, and form [chains](crate).
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;
@@ -82,8 +81,8 @@ impl ChainAge {
 }
 
 /// Returns the numbers of the backups to delete. `first_retained` is the oldest backup that is
-/// still needed. `last_hold` is the newest *hold*: a backup that may belong to a different history
-/// than its predecessors, and so protects all earlier backups from deletion.
+/// still needed. `last_hold` is the newest [hold](crate::succession), which protects all earlier
+/// backups from deletion.
 #[must_use]
 pub fn expired_backups(first_retained: u64, last_hold: Option<u64>) -> Range<u64> {
     last_hold.map_or(0, |hold| first_retained.min(hold))..first_retained

@@ -1,9 +1,9 @@
 //! Backup scrubbing: chooses the backups that a member reads back, so that damage is detected
 //! before a restore needs them.
 //!
-//! The member cycles through the newest chain (a full backup and its incremental backups), within a
-//! read budget. Each time the member saves a backup, the budget grows by the size of that backup,
-//! plus a small allowance for the elapsed time.
+//! The member cycles through the newest [chain](crate), within a read budget. Each time the member
+//! saves a backup, the budget grows by the size of that backup, plus a small allowance for the
+//! elapsed time.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;

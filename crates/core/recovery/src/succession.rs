@@ -1,14 +1,13 @@
-//! Decides whether a cluster may add a backup to a target (a directory or a bucket), and whether
-//! that backup continues the newest chain (a full backup and its incremental backups).
+//! Decides whether a cluster may add a backup to a target, and whether that backup continues the
+//! newest [chain](crate).
 //!
-//! The decision compares the cluster with the newest backup in the target: their timelines, which
-//! identify one history of a cluster, and their data. In case of doubt, the result is a *hold*: a
-//! full backup that protects all earlier ones from [deletion](crate::retention::expired_backups).
-//! An unnecessary hold only costs space.
+//! The decision compares the cluster with the newest backup in the target: their timelines and
+//! their data. In case of doubt, the result is a *hold*: a full backup that protects all earlier
+//! ones from [deletion](crate::retention::expired_backups). An unnecessary hold only costs space.
 //!
 //! A *writer* is a cluster that saves backups to the target. For each backup, the writer commits an
-//! ID, the backup's *identity*, to its replicated [`BackupLedger`]. Identities distinguish a
-//! cluster from its clones, which have the same timeline.
+//! [identity](crate::ledger) to its replicated [`BackupLedger`]. Identities distinguish a cluster
+//! from its clones, which have the same timeline.
 //!
 //! | cluster's timeline | data continues the backup | data is not comparable | data differs |
 //! |---|---|---|---|

@@ -1,4 +1,4 @@
-//! Timelines, which identify one history of a cluster, and their text format.
+//! [`Timeline`] and its text format.
 //!
 //! Cluster and member IDs can survive a restore or `--force-new-cluster`, which both may discard
 //! writes. Each of these forks a new timeline, which records its ancestors. Comparing timelines

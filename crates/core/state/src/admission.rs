@@ -1,5 +1,5 @@
 //! Decides whether this member may propose a write. The write must fit the storage quota and the
-//! disk. In a mixed cluster, which etcd can join, etcd must also be able to apply it.
+//! disk. In a mixed cluster, etcd must also be able to apply it.
 //!
 //! No other code checks these conditions before a proposal. Two later checks use information that
 //! the proposer lacks: the Raft node rejects proposals when the leader's disk is full, and the

@@ -27,7 +27,7 @@ pub struct Config {
     /// How much history to retain while this member is the leader. `None` disables automatic
     /// compaction.
     pub retention: Option<Retention>,
-    /// The highest command [`Level`] (set of replicated features) that this release supports.
+    /// The highest command [`Level`] that this release supports.
     pub level: Level,
 }
 

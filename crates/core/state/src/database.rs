@@ -1,9 +1,8 @@
 //! Maps the state to the buckets of etcd's bbolt database file, which is also the format of
 //! snapshot files.
 //!
-//! [`dump`] lists the buckets and records of a [`Published`] state (an immutable view of the
-//! applied state), and [`load()`] fills a storage engine from them. This module does not deal with
-//! bbolt's page layout.
+//! [`dump`] lists the buckets and records of a [`Published`] state, and [`load()`] fills a storage
+//! engine from them. This module does not deal with bbolt's page layout.
 //!
 //! The same file must work with every etcd from 3.4 to 3.7, and etcd refuses data from a newer
 //! version. So a dump has no cluster version, which etcd then determines again. Its storage version
@@ -11,12 +10,12 @@
 //!
 //! If the v2 store is in use, it goes into an extra bucket, which etcd ignores. Older etcdd
 //! releases would silently drop that bucket. To prevent that, the storage version gets a suffix
-//! with the command [`Level`] (the set of etcdd features) that the data needs: `3.6.0+6`. etcd
-//! ignores the suffix, but older etcdd releases cannot parse it, and refuse the file. The bucket
-//! for prefix quotas and per-user rate limits works the same way, with `3.6.0+8`.
+//! with the command [`Level`] that the data needs: `3.6.0+6`. etcd ignores the suffix, but older
+//! etcdd releases cannot parse it, and refuse the file. The bucket for prefix quotas and per-user
+//! rate limits works the same way, with `3.6.0+8`.
 //!
-//! In a mixed cluster of etcd and etcdd, members exchange files that do include the cluster
-//! version: see `database/open.rs`.
+//! In a mixed cluster, members exchange files that do include the cluster version: see
+//! `database/mixed.rs`.
 
 mod loading;
 mod mixed;

@@ -1,5 +1,5 @@
-//! Reports of log entries that different etcd releases apply differently. In a mixed cluster of
-//! etcd and etcdd, such an entry can make the members diverge.
+//! Reports of log entries that different etcd releases apply differently. In a mixed cluster, such
+//! an entry can make the members diverge.
 
 use proto::ApplyRule;
 use units::Index;

@@ -36,9 +36,8 @@ pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
 /// Bytes to read ahead. This is small, so that several exports can run at once.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// Yields every record of a [`Published`] state (an immutable view of the applied state), table by
-/// table and in key order. The receiver passes the records to
-/// [`Backend::replace`](backend::Backend::replace).
+/// Yields every record of a [`Published`] state, table by table and in key order. The receiver
+/// passes the records to [`Backend::replace`](backend::Backend::replace).
 pub struct StateExport {
     view: Arc<dyn View>,
     /// Records that have been read, but not yet returned.

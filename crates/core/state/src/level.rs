@@ -6,12 +6,9 @@
 //! belongs to a level. The level is raised through the Raft log once every member supports the new
 //! one: automatically in a [new](crate::Published::is_new) cluster, and otherwise by an operator.
 //!
-//! A *mixed* cluster is one that etcd can join. An etcdd-only cluster can be *reopened* for etcd,
-//! which makes it mixed again. The *autopilot* manages members, certificates and backups.
-//!
 //! ```text
 //!   0   the first release, which skips unknown commands and knows nothing about levels;
-//!       also every mixed cluster, in which etcd may be a member (`open.rs`)
+//!       also every mixed cluster (`mixed.rs`)
 //!   1   levels, and `downgrade_version_test`
 //!   2   users and roles
 //!   3   downgrades
@@ -23,8 +20,8 @@
 //!   8   prefix quotas and per-user rate limits (`records/limits.rs`)
 //!   9   etcd's rules for reversed ranges and for hashes; the learner limit is checked only by the
 //!       proposer; the etcd version that the cluster migrated from
-//!  10   the registry, which is the autopilot's replicated state (`records/registry.rs`)
-//!  11   timelines, which tell cluster histories apart (`records/timeline.rs`)
+//!  10   the registry (`records/registry.rs`)
+//!  11   timelines (`records/timeline.rs`)
 //!  12   shared settings and CA rotation in the registry; deleting a user revokes its certificates
 //!  13   the ledger of backup identities and corruptions (`records/backups.rs`);
 //!       a machine that has missed a CA rotation needs a token

@@ -15,9 +15,8 @@
 //! itself stores members, alarms, versions and [`Limits`]. It also decides when the leader compacts
 //! history.
 //!
-//! A command's result is a [`Outcome`], or a [`Refusal`] if it is rejected, which happens
-//! identically on every member. A [`Fault`] is a disk or data error, which stops the member. A
-//! command [`Level`] is the set of commands and rules that a cluster has enabled.
+//! A command's result is an [`Outcome`] or a [`Refusal`]. The cluster's [`Level`] determines which
+//! commands it accepts. A [`Fault`] stops the member.
 //!
 //! # Invariants
 //!

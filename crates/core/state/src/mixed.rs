@@ -1,5 +1,4 @@
-//! Mixed clusters, in which etcd may be a member alongside etcdd. Names in the code, and command
-//! output, call such a cluster *open*, and an etcdd-only cluster *closed*.
+//! Mixed clusters, in which etcd may be a member alongside etcdd.
 //!
 //! ```text
 //!                       finish
@@ -8,20 +7,20 @@
 //!                       reopen
 //! ```
 //!
-//! **Applying** an entry depends on the command level (the set of features that the cluster has
-//! enabled), the cluster version and the entry's bytes. At [`Level::FIRST`](crate::Level::FIRST),
-//! every entry has the same effect as in the etcd release that matches the cluster version
-//! (`rules.rs`). If etcdd cannot reproduce that effect, a running member goes [`OutOfService`], and
-//! the conversion of a data directory [halts](crate::Halt::Incompatible) before the entry. A
-//! cluster of the first etcdd release is at this level too, but its log has no entries that these
-//! rules affect.
+//! **Applying** an entry depends on the command level, the cluster version and the entry's bytes.
+//! At [`Level::FIRST`](crate::Level::FIRST), every entry has the same effect as in the etcd release
+//! that matches the cluster version (`rules.rs`). If etcdd cannot reproduce that effect, a running
+//! member goes [`OutOfService`], and the conversion of a data directory
+//! [halts](crate::Halt::Incompatible) before the entry. A cluster of the first etcdd release is at
+//! this level too, but its log has no entries that these rules affect.
 //!
-//! **Proposing** depends on a record in the engine, the [open
-//! version](crate::Published::mixed_version): the etcd version that the cluster is open for. While
-//! that record exists, a member proposes only what that etcd version understands (`proposals.rs`),
-//! and checks some commands before proposing them (`patch_releases.rs`). The record is written by
-//! [`seed`], [`stream_from_etcd`](crate::database::stream_from_etcd) and [`ClusterTransition::Reopen`]. It is removed
-//! by [`ClusterTransition::Finish`], and by any other entry that raises the level.
+//! **Proposing** depends on a record in the engine, the [mixed
+//! version](crate::Published::mixed_version): the etcd version that the cluster accepts. While that
+//! record exists, a member proposes only what that etcd version understands (`proposals.rs`), and
+//! checks some commands before proposing them (`patch_releases.rs`). The record is written by
+//! [`seed`], [`stream_from_etcd`](crate::database::stream_from_etcd) and
+//! [`ClusterTransition::Reopen`]. It is removed by [`ClusterTransition::Finish`], and by any other
+//! entry that raises the level.
 //!
 //! Applying etcd's v2 API writes also needs that record, because only a member of a mixed cluster
 //! tracks the index of etcd's v2 store (`v2.rs`).
@@ -29,7 +28,7 @@
 //! etcd's patch releases have added rules for refusing entries. etcdd follows the newest rules, and
 //! reports a [`DivergenceRisk`] for each entry that an older patch release applies differently.
 //!
-//! The open version has to be stored, because the cluster version `3.7.0` without a level could
+//! The mixed version has to be stored, because the cluster version `3.7.0` without a level could
 //! come from either etcd or the first etcdd release.
 
 mod passwords;

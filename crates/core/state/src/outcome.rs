@@ -1,5 +1,4 @@
-//! The results of applied commands. A [`Outcome`] is the response to a command that was executed,
-//! and a [`Refusal`] is the reason why one was rejected.
+//! The results of applied commands.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -22,8 +22,7 @@ use crate::published::Published;
 use crate::refusal::Refusal;
 use crate::tables::for_each_attached_key;
 
-/// The result of a permission check. The outer error is a disk or data error, and the inner error
-/// is a denial.
+/// The result of a permission check. The inner error is a denial.
 type PermissionResult = Result<Result<(), Refusal>, Fault>;
 
 /// Checks that the caller may read a range.
@@ -129,9 +128,8 @@ struct LeaseWriter {
 /// cleared, and the keys of every lease are checked again.
 const LEASE_WRITERS_MAX: usize = 1 << 16;
 
-/// The variant of the permission rules in use. It depends on the command [`Level`] (the features
-/// that the cluster has enabled), because all members must make the same decisions as the oldest
-/// release among them.
+/// The variant of the permission rules in use. It depends on the command [`Level`], because all
+/// members must make the same decisions as the oldest release among them.
 #[derive(Clone, Copy)]
 pub(crate) enum PermissionRules {
     /// An older etcdd rule: a permission with an empty key starts at the lowest key.

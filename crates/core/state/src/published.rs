@@ -1,9 +1,6 @@
 //! The immutable state that the state machine publishes to readers after each batch of entries.
 //!
-//! A command [`Level`] is the set of commands and rules that a cluster has enabled. A *mixed*
-//! cluster is one that etcd can join. A [`Timeline`] identifies one history of a cluster, and forks
-//! at each restore or forced start. Below [`Level::TIMELINES`], a timeline is *provisional*, and
-//! may be dropped again.
+//! Below [`Level::TIMELINES`], a [`Timeline`] is *provisional*, and may be dropped again.
 
 use alloc::format;
 use alloc::string::String;
@@ -203,8 +200,7 @@ impl Published {
         backups::read(&**self.snapshot.view())
     }
 
-    /// Returns the registry: the replicated state of the autopilot, which manages members,
-    /// certificates and shared settings. Published states share the `Arc` until it changes.
+    /// Returns the registry. Published states share the `Arc` until it changes.
     #[must_use]
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry

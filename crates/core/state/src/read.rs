@@ -1,8 +1,5 @@
 //! Read operations on a [`Published`] state, which is an immutable view of the state machine. They
 //! can run on any thread.
-//!
-//! In the nested results, the outer error ([`Fault`]) is a disk or data error, and the inner error
-//! ([`Refusal`]) is returned to the client.
 
 use alloc::vec::Vec;
 use core::mem;

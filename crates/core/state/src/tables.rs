@@ -1,6 +1,5 @@
 //! The engine tables other than those of the keyspace, and the format of their keys and values.
-//! `BE` means big-endian, and `·` concatenation. A *mixed* cluster is one that etcd can join. A
-//! *continuation* is a command that finishes a partly written one after a crash.
+//! `BE` means big-endian, and `·` concatenation. For continuations, see `apply/chunks.rs`.
 //!
 //! ```text
 //!   meta             "applied"      → term u64 BE · index u64 BE; while a command is partly
@@ -143,7 +142,7 @@ pub(crate) fn read_position(view: &dyn View) -> Result<(Position, Bytes), Fault>
     Ok((position, bytes.slice(2 * size_of::<u64>()..)))
 }
 
-/// Reads the log floor: a peer that lacks the entry at this position needs a snapshot.
+/// Reads the [log floor](crate::Published::floor).
 pub(crate) fn read_floor(view: &dyn View) -> Result<Option<Position>, Fault> {
     let Some(bytes) = view.get(CLUSTER, FLOOR)? else { return Ok(None) };
     decode_position(&bytes).map(Some).ok_or_else(|| damaged(CLUSTER, "the floor is malformed"))

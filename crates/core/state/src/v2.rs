@@ -9,7 +9,7 @@
 //! [sync](Request::sync) request is applied. The state machine has no wall clock, so its owner must
 //! propose that request at [`Store::next_expiry_ns`].
 //!
-//! A request is proposed as an [`OwnCommand::V2`](crate::OwnCommand::V2), and its response is a
+//! A request is proposed as an [`OwnCommand::V2`](crate::OwnCommand::V2), and its response is an
 //! [`Outcome::V2`](crate::Outcome::V2).
 
 use auth::Auth;

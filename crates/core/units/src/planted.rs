@@ -36,17 +36,7 @@ macro_rules! bugs {
     };
 }
 
-// Each description states the faulty behavior. The descriptions use these terms:
-// - The journal is a log in PostgreSQL that can replace Raft.
-// - The command level is the set of replicated features that a cluster has enabled.
-// - A timeline is one history of a cluster, from a bootstrap, restore or forced start. To fence a
-//   member is to stop it because its cluster continues on another timeline.
-// - A repair replaces a corrupt member's data with a copy that a majority confirms.
-// - A founder is a bootstrap member, and to found a cluster is to bootstrap it.
-// - A key's head is the record of its latest version. An owner is the thread that runs one state
-//   machine.
-// - A reign is a term and its leader. A witness is the term and leader of the newest journal entry
-//   that a member has accepted.
+// Each description states the faulty behavior.
 bugs! {
     AckBeforeSync => "A follower acknowledges entries before they are durable.",
     AnswerBeforePublish => "A command is completed before its result is readable.",

@@ -35,8 +35,7 @@ pub(crate) fn reported_version(responses: &PeerResponses, id: NodeId) -> Option<
     }
 }
 
-/// Returns the highest command level (set of replicated features) that a member supports, or `None`
-/// if the request failed.
+/// Returns the highest command level that a member supports, or `None` if the request failed.
 pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Level> {
     match responses.get(&id)? {
         Ok(PeerResponse::Level(level)) => Some(Level(u16::try_from(*level).unwrap_or(u16::MAX))),

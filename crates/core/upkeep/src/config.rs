@@ -19,8 +19,7 @@ pub struct Config {
     pub name: String,
     /// The client URLs that the member publishes.
     pub client_urls: Vec<String>,
-    /// The etcd version that the member implements, and the highest command level (set of
-    /// replicated features) that it supports.
+    /// The etcd version that the member implements, and the highest command level that it supports.
     pub supported: CommonVersion,
     /// The timeout of a client request or a peer RPC.
     pub request_timeout: Duration,
@@ -57,8 +56,8 @@ pub struct Introduction {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct SteeringConfig {
-    /// How long a member must be unresponsive before it is replaced; `None` if the autopilot
-    /// (automatic membership management) is off.
+    /// How long a member must be unresponsive before it is replaced; `None` if the autopilot is
+    /// off.
     pub replace_after: Option<Duration>,
     /// The member's leader priority. Leadership moves to the healthy voter with the highest value.
     pub priority: i64,

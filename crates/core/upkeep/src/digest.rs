@@ -41,7 +41,7 @@ impl Digest {
     ///
     /// # Errors
     ///
-    /// Returns a `Fault` (a disk or data error) if the storage engine cannot be read.
+    /// Returns a `Fault` if the storage engine cannot be read.
     pub fn of(state: &Published) -> Result<Self, Fault> {
         let stored = hash_all(state)?.map_err(|refusal| Fault::Corrupt {
             file: "the keyspace".into(),

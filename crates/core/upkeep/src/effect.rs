@@ -1,11 +1,5 @@
-//! The output of [`Upkeep`](crate::Upkeep), the state machine for background maintenance. `Upkeep`
-//! does no I/O. Its *owner* (the `host` crate or the simulator) performs the effects and tasks
-//! defined here, and reports the results of the tasks.
-//!
-//! Many tasks belong to a *repair*, which replaces a corrupt member's data. The member downloads a
-//! *copy* of a peer's state into a second storage engine, replays its own log on the copy, and
-//! swaps the copy in. The *published* state ([`Published`]) is the immutable snapshot of the
-//! applied state that readers see.
+//! The output of [`Upkeep`](crate::Upkeep). Its owner performs the effects and tasks defined here,
+//! and reports the results of the tasks.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -199,7 +193,7 @@ impl ReceivedCopy {
     ///
     /// # Errors
     ///
-    /// Returns a `Fault` (a disk or data error) if the copy's engine cannot be read.
+    /// Returns a `Fault` if the copy's engine cannot be read.
     pub fn of(copy: &Published) -> Result<Self, Fault> {
         let snapshot_metadata =
             Marker { position: copy.applied, conf_state: (*copy.conf_state).clone() };

@@ -1,8 +1,5 @@
 //! Errors of background maintenance tasks, and of repairs.
 //!
-//! A repair replaces a member's data with a *copy* of a peer's state, which a majority of the
-//! voters must confirm by reporting the same digest. Each step of a repair is a peer RPC.
-//!
 //! An error is often displayed after a member's ID (`member 1a2b: ...`), so "it" in a message
 //! refers to that member.
 
@@ -105,8 +102,7 @@ pub enum RepairError {
     /// has restarted.
     #[error("it keeps no state for this repair, because it lags or has restarted")]
     NoState,
-    /// The cluster is mixed ("open"): etcd members may belong to it, and they can neither confirm
-    /// nor send a copy.
+    /// The cluster is mixed, and etcd members can neither confirm nor send a copy.
     #[error(
         "a cluster that is open for etcd has no repairs; replace the member, or close the cluster \
          with `etcdctl migrate finish`"

@@ -1,5 +1,4 @@
-//! The input of [`Upkeep`](crate::Upkeep), the state machine for background maintenance: the events
-//! that its *owner* (the `host` crate or the simulator) reports to it.
+//! The input of [`Upkeep`](crate::Upkeep): the events that its owner reports to it.
 //!
 //! A state ([`Published`]) is an immutable snapshot of everything that this member has applied. A
 //! repair replaces a corrupt member's data with a copy that a majority of the voters confirms.
@@ -22,8 +21,8 @@ use crate::peer_rpc::PeerRequest;
 pub enum Event {
     /// Entries were applied, and this is the resulting state. The owner need not report every
     /// state, but:
-    /// - If a command changes the members, alarms, versions or command level (the set of enabled
-    ///   replicated features), the owner must report the state before it completes that command.
+    /// - If a command changes the members, alarms, versions or command level, the owner must report
+    ///   the state before it completes that command.
     /// - After [`Effect::AwaitIndex`](crate::Effect::AwaitIndex), the owner must report the state
     ///   once that index is applied.
     Applied(Arc<Published>),
@@ -37,9 +36,9 @@ pub enum Event {
     /// The hash of the compaction to this revision is available to
     /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction).
     CompactionHashed(Revision),
-    /// Requests a comparison of this member's data with its peers'. In a mixed cluster (one with
-    /// etcd members), a member waits for that before it serves clients.
-    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
+    /// Requests a comparison of this member's data with its peers'. In a mixed cluster, a member
+    /// waits for that before it serves clients. [`Effect::Respond`](crate::Effect::Respond) follows
+    /// exactly once.
     CompareWithPeers(PeerRequestId),
     /// A peer has connected or disconnected.
     Connection {

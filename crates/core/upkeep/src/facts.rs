@@ -1,8 +1,5 @@
 //! [`UpkeepFacts`]: a member's current view of itself and its cluster, shared by all background
 //! maintenance jobs. Only events change it.
-//!
-//! A *mixed cluster* is one that etcd members may belong to. The *autopilot* is automatic
-//! membership management.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -41,8 +38,8 @@ pub(crate) struct UpkeepFacts {
     pub(crate) replacements: u64,
     /// Whether this member is being repaired.
     pub(crate) is_under_repair: bool,
-    /// Whether the log is stored in PostgreSQL (a *journal*) instead of being replicated by Raft.
-    /// Each member then adds itself to the membership, and is removed if it stops responding.
+    /// Whether the log is stored in a journal instead of being replicated by Raft. Each member then
+    /// adds itself to the membership, and is removed if it stops responding.
     pub(crate) has_journal: bool,
     /// The hash of the users and roles in `state`. It is set only in a mixed cluster.
     pub(crate) auth_digest: Option<u32>,

@@ -9,8 +9,6 @@
 //!
 //! [`Upkeep`] does no I/O. Its owner, the `host` crate or the simulator, reports events to it, and
 //! runs the tasks that it requests. `Upkeep` consists of small state machines, one for each job.
-//! Below, a *mixed cluster* is one that etcd members may belong to, and the *command level* is the
-//! set of replicated features that a cluster has enabled.
 //!
 //! | module | job |
 //! |---|---|

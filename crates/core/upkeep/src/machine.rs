@@ -1,12 +1,6 @@
 //! [`Upkeep`], the top-level state machine for background maintenance. It passes events to the
 //! state machine of each job (corruption checks, repairs, promotions and so on), and routes peer
 //! requests to the job that serves them.
-//!
-//! `Upkeep` does no I/O. Its *owner* (the `host` crate or the simulator) reports events, and
-//! performs the effects that [`Upkeep::poll`] returns.
-//!
-//! A *repair* replaces a corrupt member's data with a copy that a majority confirms. A *mark* is a
-//! log entry that starts or ends a repair.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -129,8 +123,8 @@ impl Upkeep {
         upkeep
     }
 
-    /// Configures the member for a cluster whose log is stored in PostgreSQL (a *journal*). Each
-    /// member of such a cluster adds itself to the membership.
+    /// Configures the member for a cluster with a journal. Each member of such a cluster adds
+    /// itself to the membership.
     #[must_use]
     pub fn with_journal(mut self) -> Self {
         self.facts.has_journal = true;

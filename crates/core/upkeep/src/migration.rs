@@ -1,6 +1,5 @@
-//! Implements `etcdctl migrate finish` and `reopen`. Finishing turns a mixed ("open") cluster,
-//! which etcd members may belong to, into an etcdd-only ("closed") cluster. Reopening does the
-//! reverse.
+//! Implements `etcdctl migrate finish` and `reopen`. Finishing turns a mixed cluster into an
+//! etcdd-only cluster. Reopening does the reverse.
 //!
 //! Any member can serve these requests. It reads the current state, queries the status of all
 //! members, and proposes a command that lists the queried members. The replicated state machine
@@ -9,9 +8,6 @@
 //! Both transitions change the command level, the set of replicated features that the cluster has
 //! enabled. A mixed cluster is always at the first level, and `finish` raises it to
 //! [`Level::MIGRATION`].
-//!
-//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
-//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::format;
 use alloc::string::{String, ToString};

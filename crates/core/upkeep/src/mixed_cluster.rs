@@ -1,5 +1,4 @@
-//! Background jobs that every member runs, leader or not, while it shares a cluster with etcd
-//! members (a mixed cluster).
+//! Background jobs that every member of a mixed cluster runs, leader or not.
 //!
 //! - `comparison` looks for diverged data, because etcdd cannot match etcd's behavior in every
 //!   case.

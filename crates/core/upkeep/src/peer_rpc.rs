@@ -5,15 +5,6 @@
 //!
 //! Unless peers use TLS, the caller might not be a member. So responses contain no keys, values or
 //! users.
-//!
-//! Terms used below:
-//! - A *release* is etcdd's own version number. A *version* is the etcd version that it implements.
-//! - A *mixed* (or *open*) cluster is one that etcd members may belong to. A *migration* turns it
-//!   into an etcdd-only cluster.
-//! - A *repair* replaces a corrupt member's data. The voters retain their state at one log entry,
-//!   compare digests of it, and one of them sends a copy.
-//! - The *reconciler* is the leader's loop that replaces dead members for the *autopilot*
-//!   (automatic membership management), and transfers leadership.
 
 use alloc::string::String;
 use alloc::vec;
@@ -52,7 +43,7 @@ pub enum PeerRequest {
     /// Requests the member's keyspace hash at this revision; 0 means the latest.
     #[prost(int64, tag = "5")]
     Hash(i64),
-    /// Requests the highest command level (set of replicated features) that the member supports.
+    /// Requests the highest command level that the member supports.
     #[prost(message, tag = "6")]
     Level(()),
     /// Requests a hash for a corruption check.
@@ -64,8 +55,8 @@ pub enum PeerRequest {
     /// Requests the member's [`PeerStatusReport`]. etcd does not respond.
     #[prost(message, tag = "9")]
     Status(()),
-    /// Queries whether the member has found the PostgreSQL database that holds the log (the
-    /// journal) to be full. Only members that use a journal send this.
+    /// Queries whether the member has found the journal's database to be full. Only members that
+    /// use a journal send this.
     #[prost(message, tag = "10")]
     JournalFull(()),
     /// Requests the member's etcdd release. etcd does not respond.
@@ -210,8 +201,7 @@ pub enum ProbeReport {
 /// A member's migration status and capabilities. It is the response to [`PeerRequest::Status`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PeerStatusReport {
-    /// Whether the cluster is mixed (open to etcd members), according to the member's applied
-    /// state.
+    /// Whether the cluster is mixed, according to the member's applied state.
     #[prost(bool, tag = "1")]
     pub is_mixed: bool,
     /// The command level of the member's applied state.
@@ -334,7 +324,7 @@ pub struct RepairStep {
 pub enum RepairAction {
     /// List the voters.
     ListVoters = 0,
-    /// Retain the state at the repair mark (a log entry), once the mark is applied.
+    /// Retain the state at the repair mark, once the mark is applied.
     Prepare = 1,
     /// Propose the mark.
     Mark = 2,

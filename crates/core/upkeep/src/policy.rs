@@ -1,5 +1,4 @@
-//! How background maintenance differs between a mixed cluster, which etcd members may belong to,
-//! and an etcdd-only cluster.
+//! How background maintenance differs between a mixed and an etcdd-only cluster.
 
 use state::{CommonVersion, Level, Published};
 
@@ -7,9 +6,8 @@ use state::{CommonVersion, Level, Published};
 /// migration from etcd, or admits etcd members again.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpkeepPolicy {
-    /// In a mixed cluster, the fixed cluster version and command level (set of enabled replicated
-    /// features); `None` in an etcdd-only cluster. The etcd members determine both, so an etcdd
-    /// leader must not raise them on its own.
+    /// In a mixed cluster, the fixed cluster version and command level; `None` in an etcdd-only
+    /// cluster. The etcd members determine both, so an etcdd leader must not raise them on its own.
     pub(crate) pinned: Option<CommonVersion>,
     /// Whether members compare their keys and users in a way that is compatible with etcd's RPCs.
     pub(crate) compares_with_etcd: bool,

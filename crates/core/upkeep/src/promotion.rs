@@ -5,8 +5,7 @@
 //! promotion, 90% of the leader's log, is not enough here: the last 10% of a long log can take
 //! hours to send, and a learner that has stopped still has the first 90%.
 //!
-//! If the cluster has a target number of voters, the [`Reconciler`] (the leader's membership
-//! management loop) must also allow each promotion.
+//! If the cluster has a target number of voters, the [`Reconciler`] must also allow each promotion.
 
 use alloc::vec::Vec;
 use core::time::Duration;

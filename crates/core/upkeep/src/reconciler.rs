@@ -1,7 +1,6 @@
-//! The leader's reconciliation loop. It removes dead and surplus members for the autopilot
-//! (automatic membership management). It also transfers leadership, either to a voter with a higher
-//! priority, or away from a *drained* member, one that an operator is about to stop. The desired
-//! membership is stored in the *registry*, the autopilot's replicated state.
+//! The leader's reconciliation loop. It removes dead and surplus members for the autopilot. It also
+//! transfers leadership, either to a voter with a higher priority, or away from a *drained* member,
+//! one that an operator is about to stop. The desired membership is stored in the registry.
 //!
 //! In each round, the leader polls all members, and reads their replication progress. [`rules`]
 //! then picks at most one action. The next round starts when that action has finished, so only one

@@ -1,8 +1,8 @@
 //! Repairs a corrupt member, by replacing its data with a copy that a majority of the voters
 //! confirms.
 //!
-//! Hashes can be compared only at the same log entry. So a repair appends an entry, the *mark*
-//! (`RepairMark::Compare`), and each voter retains its state as of that entry:
+//! Hashes can be compared only at the same log entry. So a repair appends a mark
+//! (`RepairMark::Compare`), and each voter retains its state as of that log entry:
 //!
 //! ```text
 //!   the member under repair              each other voter

@@ -3,9 +3,6 @@
 //!
 //! Until the level is raised, each member can be rolled back to its previous release. So the level
 //! is raised only if every member responds, and all support the same highest level.
-//!
-//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
-//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::format;
 use alloc::string::String;
@@ -163,7 +160,7 @@ fn build_status(
         status.members.push(member_release);
     }
     if facts.policy().pinned.is_some() {
-        // `pinned` is set in a mixed ("open") cluster, which etcd members may belong to.
+        // `pinned` is set in a mixed cluster.
         let message = "the cluster is open for etcd: `etcdctl migrate finish` raises its level";
         status.obstacles.push(message.into());
     } else if facts.state.cluster_version.is_none() {

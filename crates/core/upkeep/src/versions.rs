@@ -1,14 +1,12 @@
 //! Publishes this member's name and client URLs, and maintains the cluster version.
 //!
 //! The leader keeps the cluster version at the highest one that all members support, and ends a
-//! downgrade once it is complete. In a new cluster, it also raises the command level (the set of
-//! enabled replicated features), and assigns a timeline (the ID of this history of the cluster). It
-//! does none of this in a mixed cluster, which etcd members may belong to. There, the policy has a
-//! `pinned` version.
+//! downgrade once it is complete. In a new cluster, it also raises the command level and assigns a
+//! timeline. It does none of this in a mixed cluster, where the policy has a `pinned` version.
 //!
 //! Timelines need [`Level::TIMELINES`], which a new cluster reaches only once all members have
-//! started. Until then, the cluster has a *provisional* timeline, which is dropped if a member
-//! turns out not to support that level.
+//! started. Until then, the cluster has a provisional timeline, which is dropped if a member turns
+//! out not to support that level.
 //!
 //! Each state machine here has an `advance` method, which takes one step. It returns `None` if it
 //! has to wait, and is called again after the next event, so `?` works like `.await`.

@@ -1,7 +1,7 @@
 //! The requests, nodes, events and errors of the store behind etcd's v2 API. They are encoded in
 //! Raft log entries and in the storage engine, so field tags and variant numbers must not change.
 //!
-//! In this file, an *index* is a value of the v2 store's change counter, and not a Raft index.
+//! In this file, an index is the [v2 store's](crate), and not a Raft index.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,7 +1,5 @@
 //! Read access to an immutable view of the v2 store, the tree of directories and files behind
 //! etcd's v2 API.
-//!
-//! Every method can fail with a [`Fault`], a disk or data error of the storage engine.
 
 use alloc::vec::Vec;
 use core::fmt;

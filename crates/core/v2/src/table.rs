@@ -8,8 +8,7 @@
 //!   "n" · path                   → Node, without its path
 //! ```
 //!
-//! With this layout, a directory's descendants form one contiguous key range, sorted by name. An
-//! *index* is a value of the store's change counter. A [`Fault`] is a disk or data error.
+//! With this layout, a directory's descendants form one contiguous key range, sorted by name.
 
 use alloc::format;
 use alloc::vec::Vec;

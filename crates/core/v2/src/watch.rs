@@ -1,5 +1,5 @@
 //! Watches on the store behind etcd's v2 API. A watch is only a cursor into the event history, so
-//! the write path does not track watches. An *index* is a value of the store's change counter.
+//! the write path does not track watches.
 
 use alloc::format;
 
@@ -42,8 +42,8 @@ impl WatchCursor {
     ///
     /// # Errors
     ///
-    /// Fails with a `Fault` (a disk or data error) if the storage engine cannot be read. The inner
-    /// error means that the history has dropped events that the watch had not examined.
+    /// Fails with a `Fault` if the storage engine cannot be read. The inner error means that the
+    /// history has dropped events that the watch had not examined.
     pub fn poll(&mut self, store: &Store<'_>) -> Result<Result<Option<Event>, Rejection>, Fault> {
         let index = store.header.index;
         let cleared = store.header.cleared_through;

@@ -1,8 +1,7 @@
 //! The write path of the store behind etcd's v2 API: applies requests, expires nodes, and imports a
 //! store from etcd.
 //!
-//! An *index* is a value of the store's change counter. Writes go to an [`Overlay`], which buffers
-//! them in memory on top of the storage engine. A [`Fault`] is a disk or data error.
+//! Writes go to an [`Overlay`].
 
 use alloc::format;
 use alloc::vec::Vec;

@@ -1,12 +1,10 @@
 //! The watch hub, which owns all streams and watchers and routes changes to them.
 //!
-//! A watcher is either *live* and receives each new revision directly, or *behind* and catches up
-//! in bounded steps. It catches up from a ring buffer of recent changes, or from the storage
-//! engine. Each stream has a bounded response queue, and a live watcher falls behind when that
-//! queue is full.
+//! A watcher is either [live](crate) or behind. Each stream has a bounded response queue, and a
+//! live watcher falls behind when that queue is full.
 //!
-//! A *large revision* has too many events to hold in memory. The hub then *pins* (retains) a
-//! snapshot, from which watchers can read the events even after a compaction.
+//! A *large revision* has too many events to hold in memory. The hub then pins a snapshot, from
+//! which watchers can read the events even after a compaction.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;

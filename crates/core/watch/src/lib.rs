@@ -11,11 +11,11 @@
 //! individual streams, and requests to read old changes from the storage engine.
 //!
 //! A watcher that is up to date is *live* (etcd says synced). Each change is matched once against
-//! all watchers, and the live watchers that it matches share one copy of it. Any other watcher
-//! catches up in steps. It reads from a ring buffer of recent changes or, if the ring does not go
-//! back far enough, from the storage engine. Only one engine read runs at a time, and it serves all
-//! watchers that need its revisions. The events of a very large revision stay in the engine until
-//! they are sent; see [`PendingResponse`].
+//! all watchers, and the live watchers that it matches share one copy of it. Any other watcher is
+//! *behind*, and catches up in bounded steps. It reads from a ring buffer of recent changes or, if
+//! the ring does not go back far enough, from the storage engine. Only one engine read runs at a
+//! time, and it serves all watchers that need its revisions. The events of a very large revision
+//! stay in the engine until they are sent; see [`PendingResponse`].
 //!
 //! # The path of a watch
 //!

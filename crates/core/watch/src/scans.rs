@@ -200,7 +200,7 @@ impl ReadRequest {
     ///
     /// # Errors
     ///
-    /// Returns a `Fault` (a disk or data error) if the engine cannot be read.
+    /// Returns a `Fault` if the engine cannot be read.
     pub fn read(&self, newest: &Snapshot) -> Result<ReadOutcome, Fault> {
         let pinned = self.pinned.upgrade();
         let snapshot = pinned.as_deref().unwrap_or(newest);

@@ -53,7 +53,7 @@ impl PendingResponse {
     ///
     /// # Errors
     ///
-    /// Returns a `Fault` (a disk or data error) if the engine cannot be read.
+    /// Returns a `Fault` if the engine cannot be read.
     pub fn load(&self, newest: &Snapshot) -> Result<Option<Response>, Fault> {
         let mut response = self.response.clone();
         if let (Some(stored), Body::Events(delivery)) = (&self.stored, &mut response.body) {

@@ -1,8 +1,7 @@
 //! The state that the [`Hub`](crate::Hub) keeps for one watch stream: its watch IDs, and the
 //! backpressure accounting for its response queue.
 //!
-//! A *live* watcher receives new events as they happen. A watcher that is *behind* receives older
-//! events in *catch-up responses*.
+//! A watcher that is behind receives its events in *catch-up responses*.
 
 use alloc::collections::{BTreeSet, VecDeque};
 

@@ -1,6 +1,6 @@
 //! A single watcher: its options, how far it has caught up, and which events it matches.
 //!
-//! A watcher that is behind catches up in bounded *steps*, between which writes can run.
+//! A watcher that is behind catches up in bounded steps, between which writes can run.
 
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;

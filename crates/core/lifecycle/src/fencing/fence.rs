@@ -1,9 +1,5 @@
-//! The stored reason why a member is fenced, and how many of its writes the successor lacks.
-//!
-//! A member is *fenced* if a *successor* has replaced its cluster. A fenced member exits, and
-//! refuses to start again. A successor is a cluster that was restored from a snapshot of this one,
-//! or *forced* from one of its members with `--force-new-cluster`. Either way, it *forks* a new
-//! *timeline* (cluster history) from this member's.
+//! The stored reason why a member is fenced, and how many of its writes the
+//! [successor](crate::fencing) lacks.
 
 use alloc::string::String;
 use core::fmt;

@@ -1,5 +1,4 @@
-//! Tests that the head cache, inline records and scan read-ahead keep engine reads to a minimum. A
-//! key's *head* describes its newest version, and may contain it inline.
+//! Tests that the head cache, inline records and scan read-ahead keep engine reads to a minimum.
 
 use alloc::format;
 use alloc::string::String;

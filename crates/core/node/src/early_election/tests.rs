@@ -1,5 +1,5 @@
 //! Tests of early elections. Times are in milliseconds. The heartbeat interval is 100, and the
-//! election timeout is 1,000. A *report* says that a peer is down.
+//! election timeout is 1,000.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -1,9 +1,8 @@
 //! How the node sends snapshots to followers, and passes received ones to consensus.
 //!
 //! The node never sees a snapshot's content. Its caller buffers a received snapshot, and identifies
-//! it by a [`SpoolTicket`]. A [`Marker`] is Raft's snapshot metadata: the last position, and the
-//! configuration at that position. With a *journal* (a log in an external database), a member
-//! fetches its own snapshots, which are called *checkpoints*.
+//! it by a [`SpoolTicket`]. With a journal, a member fetches checkpoints itself, and uses them as
+//! snapshots.
 
 use bytes::Bytes;
 use consensus::{Body, Marker};

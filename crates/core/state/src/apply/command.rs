@@ -1,15 +1,9 @@
 //! Applies a single command: checks alarms, permissions and the storage quota, and then dispatches
-//! on the operation. The inner result is the command's [`Outcome`] (its response), or a [`Refusal`]
-//! that every member returns alike. The outer error stops the member.
+//! on the operation.
 //!
-//! A command [`Level`] is the set of commands and rules that a cluster has enabled. A command is
-//! refused until the cluster has reached the level that introduced it. A *mixed* cluster, which
-//! etcd can join, stays at the first level, and has an `mixed_version`: the etcd version that it
-//! accepts. An etcdd-only cluster can be *reopened*, which makes it mixed again and resets its
-//! level.
-//!
-//! The *registry* is the replicated state for automatic cluster management. A *timeline* identifies
-//! one history of a cluster, and forks at each restore or forced start.
+//! A command is refused until the cluster has reached the [`Level`] that introduced it. A mixed
+//! cluster stays at the first level. Reopening an etcdd-only cluster makes it mixed again, and
+//! resets its level.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -214,9 +208,8 @@ impl ApplyContext<'_> {
         alarm::apply(request, &mut self.alarms, tables, revision).map(Outcome::Alarm)
     }
 
-    /// Records a new CORRUPT alarm, and every request to clear one, in the backup ledger (the
-    /// cluster's replicated record of its backups). The repair of a member ends with a request to
-    /// clear the alarm, even if none is active.
+    /// Records a new CORRUPT alarm, and every request to clear one, in the backup ledger. The
+    /// repair of a member ends with a request to clear the alarm, even if none is active.
     fn record_corruption(&mut self, request: &AlarmRequest) -> Result<(), Fault> {
         let member = request.member_id;
         let index = self.position.index.0;
@@ -302,8 +295,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Makes the current entry the *floor* of the log: a peer that lacks this entry must get a
-    /// snapshot, instead of replaying older entries.
+    /// Makes the current entry the [log floor](crate::Published::floor).
     pub(crate) fn set_floor(&mut self) {
         self.floor = Some(self.position);
         self.batch.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));

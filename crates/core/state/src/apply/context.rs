@@ -69,8 +69,8 @@ pub(crate) struct ApplyContext<'a> {
     /// The command level: the set of commands and rules that the cluster has enabled.
     pub(crate) level: Level,
     pub(crate) v2: v2store::Summary,
-    /// The etcd version that a mixed cluster of etcd and etcdd accepts; `None` in an etcdd-only
-    /// cluster. See [`Published::mixed_version`](crate::Published::mixed_version).
+    /// The etcd version that a mixed cluster accepts; `None` in an etcdd-only cluster. See
+    /// [`Published::mixed_version`](crate::Published::mixed_version).
     pub(crate) mixed_version: Option<Version>,
     /// A peer that lacks this entry must get a snapshot, instead of replaying older entries. See
     /// [`Published::floor`](crate::Published::floor).

@@ -1,10 +1,8 @@
 //! Applies a batch of log entries: decodes each one, and dispatches it as a command, a membership
-//! change or a request of etcd's v2 API. A request's result is a [`Outcome`] (its response), or a
-//! [`Refusal`] that every member returns alike.
+//! change or a request of etcd's v2 API.
 //!
-//! In a mixed cluster, which etcd can join and in which `mixed_version` is set, the log can contain
-//! an entry that etcdd cannot apply as etcd does. The member then halts, or goes [out of
-//! service](OutOfService): it keeps voting, but stops serving clients.
+//! In a mixed cluster, the log can contain an entry that etcdd cannot apply as etcd does. The
+//! member then halts, or goes [out of service](OutOfService).
 
 use alloc::format;
 use alloc::string::String;
@@ -146,9 +144,8 @@ impl ApplyContext<'_> {
                         }
                     },
                 };
-                // If this entry raises the command level (the cluster's enabled features) beyond
-                // what this release supports, stop before it takes effect. The member can apply it
-                // after an upgrade.
+                // If this entry raises the command level beyond what this release supports, stop
+                // before it takes effect. The member can apply it after an upgrade.
                 check_level(target_level(command), self.config.level)?;
                 let header_id = command.header.as_ref().map_or(0, |header_id| header_id.id);
                 let request = if header_id == 0 { command.id } else { header_id };

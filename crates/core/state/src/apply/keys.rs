@@ -1,6 +1,4 @@
-//! Applies puts and range deletes, and maintains the index of the keys attached to each lease. A
-//! [`Refusal`] rejects the request, identically on every member. A [`Fault`] is a disk or data
-//! error.
+//! Applies puts and range deletes, and maintains the index of the keys attached to each lease.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

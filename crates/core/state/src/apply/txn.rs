@@ -1,10 +1,7 @@
 //! Executes transactions in three steps: evaluate all comparisons to choose the branches, check the
 //! chosen operations, and then run them.
 //!
-//! The inner result is the response (a [`Outcome`]), or a [`Refusal`] that every member returns
-//! alike. The outer error, a [`Fault`], is a disk or data error. A large transaction is written in
-//! several chunks. Each chunk stores a *continuation*: a command that makes the remaining changes
-//! after a crash.
+//! A large transaction is written in several chunks, each with a continuation (`chunks.rs`).
 
 use alloc::vec::Vec;
 use core::mem;

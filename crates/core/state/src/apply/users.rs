@@ -1,5 +1,4 @@
-//! Applies the authentication commands: changes to users and roles, and logins. A command's result
-//! is a [`Outcome`] (its response), or a [`Refusal`] that every member returns alike.
+//! Applies the authentication commands: changes to users and roles, and logins.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,8 +1,8 @@
 //! Applies writes of etcd's v2 API to the v2 store.
 //!
-//! A write can fail in three ways. A [`Rejection`] is a v2 API error, such as a missing key, and is
-//! part of the response ([`Outcome`]). A [`Refusal`] comes from an alarm, a permission or the
-//! quota. A [`Fault`] is a disk or data error, and stops the member.
+//! A write can fail with a [`Rejection`] or a [`Refusal`]. A rejection is a v2 API error, such as a
+//! missing key, and is part of the [`Outcome`]. A refusal comes from an alarm, a permission or the
+//! quota.
 
 use backend::Fault;
 use prost::Message;

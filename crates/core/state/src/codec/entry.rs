@@ -1,10 +1,9 @@
 //! Converts between commands and log entry payloads, and determines the command level that a
 //! command needs.
 //!
-//! A command [`Level`] is a set of features that all members of a cluster support. The first etcdd
-//! release knows nothing about levels. So an entry that needs a higher level starts with a *level
-//! marker*, a prefix that the first release cannot decode. That release then stops, instead of
-//! skipping the entry and diverging.
+//! The first etcdd release knows nothing about command levels. So an entry that needs a higher
+//! [`Level`] starts with a *level marker*, a prefix that the first release cannot decode. That
+//! release then stops, instead of skipping the entry and diverging.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};

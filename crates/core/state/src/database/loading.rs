@@ -9,10 +9,6 @@
 //! The file is sorted by revision, but most engine tables are sorted by key. Their records pass
 //! through a temporary scratch engine, which sorts them. The key versions, which contain the large
 //! values, bypass it and are written only once.
-//!
-//! The `heads` and `history` tables index the versions by key. A [`Group`] is a write batch for the
-//! keyspace, and [`Heads`] is its cache of each key's newest version. A [`Fault`] is a disk or data
-//! error. A *mixed* cluster has both etcd and etcdd members.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -49,9 +45,9 @@ const BATCH_BYTES: usize = 1 << 20;
 /// The estimated overhead of a record in a batch, in addition to its own bytes.
 const RECORD_OVERHEAD: usize = 256;
 
-/// The cluster version and command level (the set of enabled features) of a loaded state. The level
-/// is the lowest that supports users. It is fixed instead of following the newest level, because
-/// the members of one cluster may be loaded by different etcdd releases.
+/// The cluster version and command level of a loaded state. The level is the lowest that supports
+/// users. It is fixed instead of following the newest level, because the members of one cluster may
+/// be loaded by different etcdd releases.
 const LOADED_VERSION: CommonVersion =
     CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::LOADED };
 

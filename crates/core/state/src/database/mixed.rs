@@ -1,5 +1,5 @@
 //! Converts between the state and the database files that etcd members send and receive in a [mixed
-//! cluster](crate::mixed) of etcd and etcdd.
+//! cluster](crate::mixed).
 //!
 //! Unlike a saved snapshot, such a file brings a member of a running cluster up to date. So it
 //! includes the cluster version and the downgrade setting. It never includes the v2 store, which

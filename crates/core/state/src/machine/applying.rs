@@ -2,8 +2,8 @@
 //! compacts history incrementally. Each batch is written atomically, and then published to readers
 //! as an immutable [`Published`] state. A [`Group`] collects the writes of one batch.
 //!
-//! In a *mixed* cluster, which etcd can join, a member that cannot apply an entry as etcd does goes
-//! *out of service*: it keeps voting, but stops serving clients.
+//! In a mixed cluster, a member that cannot apply an entry as etcd does goes [out of
+//! service](crate::mixed::OutOfService).
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -119,7 +119,7 @@ impl Machine {
     /// # Errors
     ///
     /// Fails if the storage engine does, a record is malformed, or this release does not support
-    /// the cluster's command [`Level`] (its set of enabled features).
+    /// the cluster's command [`Level`].
     pub fn open(backend: Arc<dyn Backend>, config: Config) -> Result<Self, Halt> {
         let view = backend.view();
         let common = read_common_version(&*view)?;

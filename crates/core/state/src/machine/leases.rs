@@ -70,7 +70,7 @@ impl Machine {
         self.lessor.renew(now, id)
     }
 
-    /// Builds the command that removes a lease's checkpoint, which is its stored remaining TTL.
+    /// Builds the command that removes a lease's checkpoint.
     #[must_use]
     pub fn clear_checkpoint(id: LeaseId) -> Command {
         checkpoint_command(&[(id, 0)])

@@ -1,6 +1,6 @@
-//! Handles commands that some etcd patch releases refuse and others apply. In a mixed cluster of
-//! etcd and etcdd, such a command can make the members diverge. Each [`ApplyRule`] names one check
-//! that some etcd releases lack.
+//! Handles commands that some etcd patch releases refuse and others apply. In a mixed cluster, such
+//! a command can make the members diverge. Each [`ApplyRule`] names one check that some etcd
+//! releases lack.
 //!
 //! A member checks such a command before proposing it, to keep commands that etcdd would refuse out
 //! of the log. If the log contains one anyway, the state machine reports a [`DivergenceRisk`].

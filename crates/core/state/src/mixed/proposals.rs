@@ -1,9 +1,5 @@
 //! Restricts what a member of a mixed cluster may propose, and encodes its proposals so that the
 //! etcd members can apply them.
-//!
-//! A mixed cluster is one that etcd can join. Messages call it *open* for etcd, and `mixed_version`
-//! is the etcd version that it accepts. It stays at the first command [`Level`], which enables none
-//! of etcdd's own features.
 
 use alloc::string::String;
 
@@ -64,8 +60,7 @@ pub enum Forbidden {
     /// The request changes a prefix quota or a per-user rate limit.
     #[error("quotas and limits cannot be set, because etcd does not enforce them; {}", REMEDY)]
     Limits,
-    /// The request changes the registry, the replicated state of the autopilot (automatic cluster
-    /// management).
+    /// The request changes the registry.
     #[error("the autopilot is not available, because etcd does not store its state; {}", REMEDY)]
     Registry,
 }
@@ -164,8 +159,8 @@ impl Published {
         match (decode(data.clone()), self.mixed_version) {
             (decoded, None) => decoded.is_ok(),
             (Ok(command), Some(_)) => {
-                // The level marker is the prefix of a command that needs a higher level. Such a
-                // command comes from a member that has not yet seen that the cluster is mixed.
+                // A command with a level marker comes from a member that has not yet seen that the
+                // cluster is mixed.
                 let is_outdated = has_level_marker(data) && self.forbids(&command).is_some();
                 !is_outdated
                     && !matches!(CommandOp::of(&command), CommandOp::V2(_))

@@ -1,9 +1,5 @@
 //! Applies a command with exactly the effect that it has in etcd. This is used at the first command
-//! [`Level`], which enables none of etcdd's own features, so that the cluster can be a *mixed*
-//! cluster of etcd and etcdd members. In a mixed cluster, `mixed_version` is set.
-//!
-//! A command's result is a [`Outcome`] (its response), or a [`Refusal`] that every member returns
-//! alike. A [`Halt`] stops the member.
+//! [`Level`], so that the cluster can be mixed. In a mixed cluster, `mixed_version` is set.
 
 use backend::Fault;
 use proto::ApplyRule;

@@ -1,7 +1,6 @@
-//! Switches between a mixed cluster, in which etcd may be a member, and an etcdd-only cluster. This
-//! implements `etcdctl migrate finish`, which makes a cluster etcdd-only, and `etcdctl migrate
-//! reopen`, which makes it mixed (*open* for etcd) again. A mixed cluster is always at the first
-//! command [`Level`], which enables none of etcdd's own features.
+//! Switches between a mixed and an etcdd-only cluster. This implements `etcdctl migrate finish`,
+//! which makes a cluster etcdd-only, and `etcdctl migrate reopen`, which makes it mixed again. A
+//! mixed cluster is always at the first command [`Level`].
 //!
 //! The proposer first queries whether each member runs etcd or etcdd. The command therefore carries
 //! a digest of the member IDs, and is refused if the membership has changed since. For etcd, the

@@ -1,7 +1,6 @@
 //! Executes range requests: selects, filters, sorts and limits keys, within a memory budget.
 //!
-//! In the nested results, the outer error ([`Fault`]) is a disk or data error. The inner error
-//! ([`Refusal`]) means that the requested revision is compacted or in the future.
+//! A [`Refusal`] means that the requested revision is compacted or in the future.
 
 use alloc::boxed::Box;
 use alloc::vec::{self, Vec};

@@ -244,11 +244,10 @@ pub(crate) fn apply_change(
     Ok(())
 }
 
-/// Returns the learner limit to enforce when applying a change, given the command level (the
-/// features that the cluster has enabled) and the cluster version. etcd 3.4 and 3.5 always allow
-/// exactly one learner, and all members must refuse the same changes. From [`Level::CORRECTED`] on,
-/// only the proposing member enforces its limit, because members can be configured with different
-/// limits.
+/// Returns the learner limit to enforce when applying a change, given the command level and the
+/// cluster version. etcd 3.4 and 3.5 always allow exactly one learner, and all members must refuse
+/// the same changes. From [`Level::CORRECTED`] on, only the proposing member enforces its limit,
+/// because members can be configured with different limits.
 pub(crate) fn learner_limit(level: Level, version: Option<Version>, configured: usize) -> usize {
     let allows_one_learner =
         |version: Version| (Version::etcd(4)..Version::etcd(6)).contains(&version);

@@ -1,5 +1,5 @@
-//! The out-of-service state. In a mixed cluster of etcd and etcdd, an etcdd member enters this
-//! state when its data no longer matches that of the etcd members.
+//! The out-of-service state. In a mixed cluster, an etcdd member enters this state when its data no
+//! longer matches that of the etcd members.
 //!
 //! Such a member applies only changes to the membership and to member attributes. It still stores
 //! the log, votes and trims its log like any other member, so the cluster keeps its quorum. Its
@@ -7,8 +7,8 @@
 //! the leader returns it to service.
 //!
 //! The reason is appended to the `open` record, which holds the [etcd version of the mixed
-//! cluster](crate::Published::mixed_version). Releases up to 0.1.2 then cannot parse that record, so
-//! they refuse the data instead of serving it.
+//! cluster](crate::Published::mixed_version). Releases up to 0.1.2 then cannot parse that record,
+//! so they refuse the data instead of serving it.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,5 +1,4 @@
-//! Stores the registry: the replicated state of the autopilot, which manages members, certificates
-//! and shared settings.
+//! Stores the autopilot's registry.
 //!
 //! The registry is small, so a change replaces all of it. The change is a compare-and-swap on the
 //! registry's version, so no decision is based on a stale registry.

@@ -1,9 +1,9 @@
 //! Stores the cluster's [`Timeline`], which identifies its history since the last bootstrap,
 //! restore or forced start. Members on different timelines exchange no data.
 //!
-//! The command that sets the cluster version and the command level (the set of enabled features)
-//! also carries the timeline. It uses the header's `username` field, which etcd and older releases
-//! ignore in that command. So a cluster gets its timeline in the same entry that raises it to
+//! The command that sets the cluster version and the command level also carries the timeline. It
+//! uses the header's `username` field, which etcd and older releases ignore in that command. So a
+//! cluster gets its timeline in the same entry that raises it to
 //! [`Level::TIMELINES`](crate::Level::TIMELINES).
 //!
 //! A new or restored cluster reaches that level only once all members have started. To have a

@@ -1,4 +1,4 @@
-//! Tests of mixed clusters, in which etcd may be a member. This file holds their shared fixtures.
+//! Tests of mixed clusters. This file holds their shared fixtures.
 
 mod files;
 mod patch_releases;

@@ -1,6 +1,5 @@
-//! Tests of when a cluster adopts, keeps and drops its timeline, the ID that tells cluster
-//! histories apart. The timeline `c,b@1` is a fork of `b` at revision 1. Level 11 is the first with
-//! timelines.
+//! Tests of when a cluster adopts, keeps and drops its timeline. The timeline `c,b@1` is a fork of
+//! `b` at revision 1. Level 11 is the first with timelines.
 
 use alloc::string::ToString;
 

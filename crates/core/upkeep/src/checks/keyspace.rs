@@ -4,9 +4,6 @@
 //! If the hashes do not show which member is corrupt, the alarm is raised for [`UNKNOWN_MEMBER`]
 //! (member ID 0), and the comparison is retried. etcd members do not implement
 //! `PeerRequest::CheckHash`, so they are sent `HashKV` instead.
-//!
-//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
-//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

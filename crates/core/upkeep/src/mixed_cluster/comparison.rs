@@ -1,5 +1,5 @@
-//! Detects diverged data in a mixed cluster (one with etcd members), by comparing this member's
-//! revision and keyspace hash with those of each peer.
+//! Detects diverged data in a mixed cluster, by comparing this member's revision and keyspace hash
+//! with those of each peer.
 //!
 //! Each peer hashes at its own latest revision, because etcd's hash request cannot wait for a Raft
 //! index. This member then catches up, and hashes at the same revisions. A mismatch counts only if
@@ -7,9 +7,6 @@
 //!
 //! etcd commits no writes while it hashes, so the interval between rounds grows with the data size.
 //! An idle cluster is not compared again.
-//!
-//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
-//! next event, so `?` on an `Option` works like `.await`.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;

@@ -1,5 +1,5 @@
-//! Keeps the cluster version of a mixed cluster (one with etcd members) equal to the etcd members'
-//! version. It sets the version of a new cluster, and raises it once all etcd members are upgraded.
+//! Keeps the cluster version of a mixed cluster equal to the etcd members' version. It sets the
+//! version of a new cluster, and raises it once all etcd members are upgraded.
 //!
 //! etcdd applies entries by the rules of the cluster version, whereas an upgraded etcd uses its new
 //! rules immediately. So the cluster version must follow an upgrade quickly. An etcd leader does

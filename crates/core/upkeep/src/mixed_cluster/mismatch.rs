@@ -1,5 +1,4 @@
-//! Decides which members stop serving when the data in a mixed cluster (one with etcd members) has
-//! diverged.
+//! Decides which members stop serving when the data in a mixed cluster has diverged.
 //!
 //! A majority alone does not prove which data is right: all etcdd members run the same code, and
 //! can be wrong in the same way. etcd also holds the data that clients saw before the migration. So

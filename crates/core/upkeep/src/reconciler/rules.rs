@@ -1,10 +1,8 @@
 //! The rules by which the leader picks its next membership change or leadership transfer, given the
 //! health of the members.
 //!
-//! The autopilot is automatic membership management. Its desired state is in the *registry*, a
-//! replicated record of the target voter count, the names of the *wanted* members, and the machines
-//! (hosts) that have joined. A *replica* is a learner. A *drained* member is one that an operator
-//! is about to stop.
+//! The desired state is in the registry: the target voter count, the names of the *wanted* members,
+//! and the machines that have joined. A replica is a learner.
 //!
 //! - A voter is removed only if the healthy voters form a quorum without it.
 //! - A dead voter is removed before a replica is promoted. In the other order, the quorum size

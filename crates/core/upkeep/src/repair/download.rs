@@ -2,9 +2,6 @@
 //! majority of the voters has reported the same digest of its state. This stage receives a copy of
 //! the state from one of those voters, stores it in a second storage engine, and verifies it
 //! against that digest.
-//!
-//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
-//! next event, so `?` on an `Option` works like `.await`.
 
 use backend::Fault;
 use node::Marker;

@@ -1,10 +1,6 @@
-//! Obtains a verified copy of the state for a repair, which replaces this member's corrupt data.
-//! Each voter retains and hashes its state at one log entry, the *mark*. This member finds the
-//! digest that a majority agrees on, downloads a copy from one of those voters into a second
-//! storage engine, and verifies it.
-//!
-//! Nothing here blocks. A function that has to wait returns `None`, and is called again after the
-//! next event, so `?` on an `Option` works like `.await`.
+//! Obtains a verified copy of the state for a repair. Each voter retains and hashes its state at
+//! the mark. This member finds the digest that a majority agrees on, downloads a copy from one of
+//! those voters into a second storage engine, and verifies it.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

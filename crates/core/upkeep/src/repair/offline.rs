@@ -7,8 +7,8 @@
 //! is the copy's Raft snapshot metadata (`Marker`).
 //!
 //! The member may also have forgotten which entries it acknowledged, and how it voted. The copy
-//! makes that safe. The copy's last entry, the *mark*, was proposed after this member stopped, and
-//! a majority applied it without this member. Therefore:
+//! makes that safe. The copy's last entry, the mark, was proposed after this member stopped, and a
+//! majority applied it without this member. Therefore:
 //! - The copy contains every entry that was committed with this member's acknowledgement.
 //! - If this member voted for a candidate before it stopped, that candidate's log lacks the mark.
 //!   So neither the majority nor this member votes for that candidate again.

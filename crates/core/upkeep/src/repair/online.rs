@@ -1,10 +1,9 @@
 //! Online repair: replaces a running member's data with a copy that a majority has confirmed.
 //!
-//! The copy is a voter's state at one log entry, the *mark*, and is stored in a second storage
-//! engine. This member replays its own log on the copy until the copy reaches this member's applied
-//! index. The copy then replaces the main engine's content atomically. The applied index does not
-//! change, so consensus and the log are not involved, and a crash leaves either the old or the new
-//! content.
+//! The copy is a voter's state at the mark, and is stored in a second storage engine. This member
+//! replays its own log on the copy until the copy reaches this member's applied index. The copy
+//! then replaces the main engine's content atomically. The applied index does not change, so
+//! consensus and the log are not involved, and a crash leaves either the old or the new content.
 
 use alloc::boxed::Box;
 

@@ -1,6 +1,5 @@
-//! The client side of the repair protocol, which replaces a corrupt member's data with a verified
-//! copy. Each *step* of the protocol is one peer RPC. This module sends a step to a member, and
-//! converts the response into a result.
+//! The client side of the repair protocol: sends a step to a member as a peer RPC, and converts the
+//! response into a result.
 
 use alloc::boxed::Box;
 

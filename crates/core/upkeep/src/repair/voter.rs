@@ -1,6 +1,5 @@
-//! A voter's side of a repair, which replaces a corrupt member's data with a verified copy. The
-//! voter retains its state at one log entry (the *mark*), hashes that state, and sends it to the
-//! member under repair. That member drives the repair with peer RPCs, called *steps*: `Prepare`,
+//! A voter's side of a repair. The voter retains its state at the mark, hashes that state, and
+//! sends it to the member under repair. That member drives the repair with the steps `Prepare`,
 //! `Mark`, `Digest`, `Send` and `Release`.
 //!
 //! Without TLS, any process can impersonate a member and send repair steps. So a voter never puts
