@@ -14,8 +14,7 @@ use crate::global::GlobalSettings;
 use crate::print::{Printable, Printer};
 use crate::{password, profile};
 
-/// One invocation of a command. It reads from a live cluster, or from an *offline source*: a
-/// snapshot file, a backup or a stopped member's data directory.
+/// One invocation of a command. It reads from a live cluster, or from an offline source.
 ///
 /// The global flags and environment variables are parsed, and the client is created, on first use.
 /// As in etcd's `etcdctl`, errors in the command's own arguments are therefore reported first.

@@ -1,8 +1,8 @@
 //! The `init`, `join`, `move` and `verify` subcommands.
 //!
-//! A *machine* is a host that has run `init` or `join`. Its *machine directory* holds its
-//! certificates and its member's configuration. `init`, `join` and `move` prepare that directory
-//! and start the member, and `verify` checks it.
+//! The *machine directory* holds a machine's certificates, its credential and its member's
+//! configuration. `init`, `join` and `move` prepare that directory and start the member, and
+//! `verify` checks it.
 //!
 //! Every step is idempotent, and the member's configuration is written last, so an interrupted
 //! command can be run again.

@@ -1,6 +1,5 @@
 //! The `convert` command, which copies a data directory to another storage engine or Raft log, or
-//! to etcd's format. A member of a mixed cluster (one that etcd can join) can also be converted in
-//! place.
+//! to etcd's format. A member of a mixed cluster can also be converted in place.
 
 use std::path::PathBuf;
 

@@ -45,9 +45,7 @@ pub(crate) fn cleanup(args: &ParsedArgs) -> Result<(), CliFailure> {
 const RAISE_ADVICE: &str = "if clients with a cache, such as kube-apiserver, have used the other \
     side, raise the revision: once this side has a leader, stop all members, and force the leader";
 
-/// Lets a fenced member start again. Each bootstrap, restore or forced start begins a new
-/// *timeline* (one history of the cluster). A member is *fenced*, which means that it stops and
-/// refuses to start, when it detects that a newer timeline has replaced its own.
+/// Lets a fenced member start again.
 pub(crate) fn unfence(args: &ParsedArgs) -> Result<(), CliFailure> {
     if !args.arguments.is_empty() {
         return Err(CliFailure::bad_arguments("unfence command takes no arguments, only flags"));

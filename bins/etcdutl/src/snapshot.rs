@@ -1,7 +1,6 @@
 //! Commands for snapshot files: `snapshot save`, `salvage`, `status` and `restore`, and `hashkv`.
 //!
-//! `Parts` lists the storage engines and Raft logs that this binary supports. A *journal* is a log
-//! in PostgreSQL that a cluster can use instead of Raft.
+//! `Parts` lists the storage engines and Raft logs that this binary supports.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

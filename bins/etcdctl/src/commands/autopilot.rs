@@ -1,9 +1,6 @@
 //! The `autopilot` commands and `member drain`, which etcd's `etcdctl` does not have.
 //!
-//! The autopilot manages cluster membership automatically, and the registry is its replicated
-//! state. A *replica* is a learner that serves clients. A *machine* is a host that has run `etcdd
-//! init` or `etcdd join`; it stays in the registry when its member is replaced. A member is
-//! *silent* if it does not respond (`MemberStatus::answers` is false).
+//! A member is *silent* if it does not respond.
 //!
 //! This module also has the RPC and output helpers that `ca`, `cert`, `config` and `token` share.
 

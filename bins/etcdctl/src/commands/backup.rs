@@ -1,8 +1,6 @@
 //! The `backup` commands, which etcd's `etcdctl` does not have.
 //!
-//! Backups are stored in a *target*: a directory or an S3 bucket. A *chain* is a full backup with
-//! the incremental backups that follow it. If it is uncertain that a new backup continues the
-//! history of the earlier ones, it places a *hold* on them. Retention does not delete held backups
+//! The `backup` crate defines targets, chains and holds. Retention does not delete held backups
 //! until `--new-cluster` releases them.
 
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The `token` and `cert` commands, which manage join tokens and client certificates. etcd's
 //! `etcdctl` does not have them.
 //!
-//! A join token lets a new machine join the cluster. The cluster records tokens and issued
-//! certificates in its replicated *registry*. Fields and output call a CA an "authority".
+//! A join token lets a new machine join the cluster. The registry records tokens and issued
+//! certificates.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -290,8 +290,8 @@ fn write_files(
     Ok(files.iter().any(|(_, text)| text.is_some()))
 }
 
-/// Calls `rpc`. If the endpoint is a read replica (a learner), which cannot sign certificates,
-/// calls `rpc` again with a client for the voters.
+/// Calls `rpc`. If the endpoint is a read replica, which cannot sign certificates, calls `rpc`
+/// again with a client for the voters.
 pub(super) async fn retry_at_voter<T>(
     client: &Client,
     rpc: impl AsyncFn(&Client) -> Result<T, Error>,

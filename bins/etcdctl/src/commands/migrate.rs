@@ -1,8 +1,5 @@
 //! The `migrate` commands, which guide a live migration from etcd to etcdd. etcd's `etcdctl` does
 //! not have them.
-//!
-//! In their output, an *open* cluster is a mixed cluster that etcd members can join, and a *closed*
-//! cluster accepts only etcdd.
 
 use cmdline::table;
 use home::{SpaceDemand, SpaceLimits};

@@ -4,9 +4,8 @@
 //! `user delete` and `member remove` also revoke certificates. Their standard output must match
 //! etcd's, so their reports go to standard error.
 //!
-//! A cluster that was created with `etcdd init` records its certificates and *machines* in a
-//! replicated *registry*. A machine is a host that has joined the cluster. It has a credential of
-//! its own, which lets it run a member.
+//! A cluster that was created with `etcdd init` records its certificates and machines in the
+//! registry. Each machine has its own credential, which lets it run a member.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,8 +20,7 @@ use crate::call::CommandCall;
 use crate::commands::exact_name;
 use crate::failure::{CliFailure, ExitKind};
 
-/// The first command level at which deleting a user revokes the user's certificates. The command
-/// level is the version of the cluster's enabled feature set.
+/// The first command level at which deleting a user revokes the user's certificates.
 const USER_REVOCATION_LEVEL: u32 = 12;
 
 /// How long to wait for the leader to revoke the credential of a removed member's machine.

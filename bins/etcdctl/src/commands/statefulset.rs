@@ -11,8 +11,7 @@
 //! serves. Members that find this mark after losing all volumes do not bootstrap an empty cluster.
 //!
 //! The hooks also set the *target members*: the pod names and the number of voters that the
-//! autopilot, etcdd's automatic membership management, should converge on. The chart calls the
-//! bootstrap members "founders".
+//! autopilot should converge on.
 
 mod api;
 

@@ -1,9 +1,7 @@
 //! The `--time`, `--from-time` and `--to-time` flags, which select a past revision by wall-clock
 //! time.
 //!
-//! Members and backups record a *time map*: samples of which revision was current at which time. An
-//! *offline source* is a backup, a snapshot file or a data directory, which is read instead of a
-//! live cluster.
+//! The times come from the time map that members and backups record.
 
 use backup::{BackupSelection, BackupStore, PastTime, RestorePoint};
 use client::Client;

@@ -1,8 +1,7 @@
 //! The `upgrade` commands, which show and finish a rolling upgrade of etcdd. etcd's `etcdctl` does
 //! not have them.
 //!
-//! Finishing raises the cluster's *command level*, which enables the replicated features of the new
-//! release.
+//! Finishing raises the cluster's command level.
 
 use client::{Client, Code, Error};
 use cmdline::table;

@@ -1,7 +1,6 @@
-//! Loads a machine's configuration exactly as its member will see it. A *machine* is a host that
-//! has run `etcdd init` or `etcdd join`, and its *machine directory* holds its certificates and
-//! settings. The configuration consists of `ETCD_*` environment variables, and every setup command
-//! (`init`, `join`, `move` and `verify`) reads it through this module.
+//! Loads a machine's configuration exactly as its member will see it. The configuration consists of
+//! `ETCD_*` environment variables, and every setup command (`init`, `join`, `move` and `verify`)
+//! reads it through this module.
 //!
 //! Later sources override earlier ones:
 //!

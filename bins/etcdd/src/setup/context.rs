@@ -1,9 +1,8 @@
 //! The state and helpers that the setup commands (`init`, `join` and `move`) share: where this
 //! machine keeps its files, the address at which others reach it, and its member's flags.
 //!
-//! The *machine directory* (`--dir`) holds the certificates and the member's configuration. It also
-//! holds the machine's *credential*: its name, its peer URL, and a secret that identifies it to the
-//! cluster.
+//! `--dir` names the machine directory. The credential in it holds the machine's name, its peer
+//! URL, and a secret that identifies it to the cluster.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};

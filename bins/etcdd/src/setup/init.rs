@@ -2,14 +2,10 @@
 //!
 //! All checks run first, so a rejected command changes nothing. A temporary member then runs inside
 //! this process as the only bootstrap member. It stops once it has stored the `root` user and the
-//! registry, which is the cluster's replicated list of machines, join tokens and settings. The
-//! autopilot (automatic membership management) uses the registry to admit new machines.
+//! registry, which the autopilot uses to admit new machines.
 //!
 //! The configuration that `init` saves lists no bootstrap members, so the member never bootstraps a
 //! second cluster after losing its disk.
-//!
-//! A *machine* is a host that has run `etcdd init` or `join`. A *backup target* is the directory or
-//! S3 prefix in which a cluster saves its backups.
 
 use std::path::Path;
 use std::time::Duration;

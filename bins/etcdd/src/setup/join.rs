@@ -1,5 +1,5 @@
 //! `etcdd join`: uses a join token to fetch this machine's certificates and flags from a cluster.
-//! Once the member starts, its autopilot (automatic membership management) adds it to the cluster.
+//! Once the member starts, its autopilot adds it to the cluster.
 //!
 //! The token contains peer URLs, a secret, and the fingerprint of the cluster's peer CA. On a
 //! machine that is already set up, the command can also renew the certificates after a missed CA

@@ -1,9 +1,5 @@
 //! The restore steps of `etcdd init --restore`: selects the backup, recovers the CAs and settings
 //! from it, and checks that restoring is safe.
-//!
-//! A *target* is the directory or S3 prefix in which a cluster saves its numbered backups. Backups
-//! can be encrypted with age, whose public keys are called *recipients*. A *history ID* is a random
-//! ID in each backup that changes whenever the cluster is restored.
 
 use autopilot::{BackupSecrets, backups};
 use backup::{BackupStore, Manifest, RestorePoint};
@@ -243,8 +239,8 @@ pub(super) async fn reserve(
     }
 }
 
-/// Updates the restored registry (the autopilot's replicated state) with the newest flags, backup
-/// recipients and revocations. Returns the shared settings to store.
+/// Updates the restored registry with the newest flags, backup recipients and revocations. Returns
+/// the shared settings to store.
 pub(super) fn update_registry(
     ctx: &SetupContext<'_>,
     source: &RestoreSource,

@@ -40,7 +40,7 @@ traits! {
     /// The `etcdd.autopilot.v1` services. The autopilot manages a cluster's membership,
     /// certificates and backups.
     Autopilot {
-        /// Returns the registry (the autopilot's replicated state) and the members.
+        /// Returns the registry and the members.
         AutopilotStatus autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
         /// Sets the desired membership.
         AutopilotConfigure autopilot_configure(autopilotpb::ConfigureRequest) -> autopilotpb::Done;
@@ -112,8 +112,7 @@ traits! {
         /// Reports each member's release, and the features that stay disabled until the upgrade is
         /// finished.
         UpgradeStatus upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
-        /// Raises the cluster's command level (its set of enabled replicated features) to the
-        /// highest level that all members support.
+        /// Raises the cluster's command level to the highest level that all members support.
         UpgradeFinish upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
         /// Hashes the keyspace with the legacy algorithm of releases up to 0.1.2.
         UpgradeFormerHash former_hash(pb::HashKvRequest) -> pb::HashKvResponse;

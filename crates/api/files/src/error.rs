@@ -44,8 +44,7 @@ pub(crate) fn invalid_request_status(invalid: InvalidRequest) -> Status {
     })
 }
 
-/// Converts a [`Refusal`] (a rejection by the state machine) into a status. A read can be refused
-/// only because of its revision.
+/// Converts a [`Refusal`] into a status. A read can be refused only because of its revision.
 pub(crate) fn refusal_status(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Compacted => status(Reason::Compacted),

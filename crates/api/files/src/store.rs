@@ -54,8 +54,7 @@ impl ReadOnlyStore {
         self.0.machine.lock()
     }
 
-    /// Runs `read` against the engine on the blocking pool. A [`Fault`] is a disk or data error,
-    /// and a [`Refusal`] is a rejected request.
+    /// Runs `read` against the engine on the blocking pool.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,

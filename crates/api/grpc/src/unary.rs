@@ -6,7 +6,7 @@
 //! a buffer of the exact size.
 //!
 //! The records of a range response are already protobuf-encoded ("spliced"). A large range response
-//! is sent in the chunks ("pieces") in which it was collected, without copying.
+//! is sent in the chunks in which it was collected, without copying.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;

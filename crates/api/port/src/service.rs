@@ -1,6 +1,5 @@
 //! Routes each request on a client port. gRPC calls go to the gRPC front end, and other requests to
-//! the front end that serves their path, or else to an axum router. A *front end* implements one
-//! client protocol, such as gRPC, JSON or the v2 API.
+//! the front end that serves their path, or else to an axum router.
 
 use std::convert::Infallible;
 use std::future::ready;

@@ -62,8 +62,8 @@ pub trait Backend: Send + Sync {
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault>;
 
     /// Returns the format name of this engine's [images](ImageReader), or `None` if it does not
-    /// support them. An *image* is a copy of a view in the engine's own on-disk format. An engine
-    /// that returns a name implements [`write_image`](Self::write_image) and [`View::read_image`].
+    /// support them. An engine that returns a name implements [`write_image`](Self::write_image)
+    /// and [`View::read_image`].
     fn image_format(&self) -> Option<&'static str> {
         None
     }

@@ -1,8 +1,7 @@
 //! Physical copies of an engine's data.
 //!
 //! An *image* is the content of a read view in the engine's own on-disk format. Copying an image to
-//! an engine with the same format is much cheaper than reading and writing each record. Errors are
-//! reported as a [`Fault`], which is a disk or data failure.
+//! an engine with the same format is much cheaper than reading and writing each record.
 
 use alloc::boxed::Box;
 

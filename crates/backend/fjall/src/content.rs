@@ -1,9 +1,6 @@
 //! Opens, writes and syncs one `fjall` database.
 //!
-//! The database lives in a *content directory*, a numbered subdirectory of the engine's directory.
-//! `home::Engine`, which several engines share, implements `Backend` on top of this store. To
-//! replace or defragment the data, it fills a new content directory and switches to it. Errors are
-//! reported as a `Fault`, which is a disk or data failure.
+//! `home::Engine` implements `Backend` on top of this store, and manages its content directories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -25,7 +25,7 @@ impl FjallView {
         Self { snapshot, store }
     }
 
-    /// Runs a read, and converts its error or panic into a [`Fault`] (a disk or data failure).
+    /// Runs a read, and converts its error or panic into a [`Fault`].
     fn guarded_read<T>(&self, read: impl FnOnce() -> fjall::Result<T>) -> Result<T, Fault> {
         let db_path = &self.store.db_path;
         catch_damage(db_path, || {

@@ -1,5 +1,4 @@
 //! Bulk loads sorted records into the SST files of an empty LSM tree, for `Backend::replace`.
-//! Errors are reported as a [`Fault`], which is a disk or data failure.
 
 use std::sync::{Arc, mpsc};
 use std::{mem, panic, thread};

@@ -3,11 +3,7 @@
 //! The engine owns the current tree and two worker threads. The *flusher* writes memtables to
 //! sorted files, and the *compactor* merges those files. If either falls behind, the engine first
 //! delays writes and then stalls them. The flusher's lag is the *backlog* of unflushed data. The
-//! compactor's lag is the number of *runs*; a run is a sorted sequence of files that do not
-//! overlap.
-//!
-//! [`StorageDir`] is the engine's locked directory. It has a numbered subdirectory for each tree,
-//! and a marker file that points to the current one. A [`Fault`] is a disk or data failure.
+//! compactor's lag is the number of sorted runs.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Manages the LSM tree's sorted (SST) files: allocates their IDs, opens them, and deletes them
 //! once neither the manifest nor a reader needs them. `lsm-tree` calls such a file a `Table`.
-//! Errors are reported as a [`Fault`], which is a disk or data failure.
 
 use std::collections::HashSet;
 use std::fs;

@@ -1,6 +1,6 @@
-//! Streams a read view as an *image*: a physical copy that another LSM engine can install without
-//! rewriting each record. It consists of the view's SST files, byte for byte, followed by the
-//! changes that are only in memtables.
+//! Streams a view as an image, which another LSM engine can install without rewriting each record.
+//! The image consists of the view's SST files, byte for byte, followed by the changes that are only
+//! in memtables.
 //!
 //! ```text
 //!   file      0 · id u64 · XXH3 of the file u128 · base u64 · length u64

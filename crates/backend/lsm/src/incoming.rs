@@ -1,7 +1,6 @@
-//! Receives an [image](crate::image), a physical copy of another engine's files, and builds a new
-//! LSM tree from it. The SST files arrive first, followed by the changes that were only in the
-//! sender's memtables. Each chunk is validated, because it comes from outside this process. Errors
-//! are reported as a [`Fault`], which is a disk or data failure.
+//! Receives an [image](crate::image) and builds a new LSM tree from it. The SST files arrive first,
+//! followed by the changes that were only in the sender's memtables. Each chunk is validated,
+//! because it comes from outside this process.
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -8,8 +8,8 @@
 //!             levels u8 · (runs u8 · (files u32 · (id u64 · 0 · XXH3 u128 · base u64)…)…)…
 //! ```
 //!
-//! Integers are little-endian. A *run* is a sorted sequence of files that do not overlap. Run 0,
-//! the oldest, is stored as the last level, and all other runs as level 0.
+//! Integers are little-endian. Run 0, the oldest, is stored as the last level, and all other runs
+//! as level 0.
 //!
 //! The section "flush_id" holds a u64 that changes with each flush. The redo file (a small
 //! write-ahead log) is valid only for the flush ID that it was written with. Releases up to 0.1.3

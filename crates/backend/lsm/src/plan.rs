@@ -1,8 +1,7 @@
 //! The LSM compaction policy: chooses which files to merge next.
 //!
-//! The files form a stack of *runs*, each a sorted sequence of files that do not overlap. Run 0 is
-//! the lowest and oldest. A *table* is a logical keyspace, identified by the first byte of its
-//! keys. *Garbage* means tombstones and the records that newer ones have deleted or overwritten.
+//! The files form a stack of sorted runs (`runs.rs`), in which run 0 is the lowest and oldest.
+//! *Garbage* means tombstones and the records that newer ones have deleted or overwritten.
 //!
 //! Each table is merged separately, for one of three reasons:
 //!

@@ -1,6 +1,5 @@
 //! The redo file: a small write-ahead log that makes a small memtable durable with one append
-//! instead of a flush. Only `Backend::sync_incrementally` writes it. Errors are reported as a
-//! [`Fault`], which is a disk or data failure.
+//! instead of a flush. Only `Backend::sync_incrementally` writes it.
 //!
 //! ```text
 //!   record   length of the changes u32 · XXH3 of the changes u64 · change…

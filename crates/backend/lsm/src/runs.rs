@@ -9,9 +9,8 @@
 //!           append-only table      table that is overwritten
 //! ```
 //!
-//! A *table* is a logical keyspace, identified by the first byte of its keys. A file that overlaps
-//! no other goes straight into run 0. So the files of an append-only table, such as the MVCC table
-//! of revisions and their values, are written only once.
+//! A file that overlaps no other goes straight into run 0. So the files of an append-only table,
+//! such as the MVCC table of revisions and their values, are written only once.
 
 use std::ops::Range;
 

@@ -1,6 +1,5 @@
 //! Writes sorted records to new SST files, for flushes, merges and bulk loads. Chooses each file's
-//! compression, and syncs incrementally so that Raft log fsyncs are not held up. Errors are
-//! reported as a [`Fault`], which is a disk or data failure.
+//! compression, and syncs incrementally so that Raft log fsyncs are not held up.
 
 use std::sync::Arc;
 use std::{fs, io};

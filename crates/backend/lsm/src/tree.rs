@@ -1,9 +1,8 @@
 //! One LSM tree: its memtables and SST files, and the operations that write, flush and merge them.
 //!
-//! The files form sorted *runs*, each a list of files that do not overlap. Each change to the set
-//! of memtables or files publishes a new immutable `TreeState`, which read views use without
-//! waiting for the change. The *redo file* is a small write-ahead log that can make a small
-//! memtable durable without a flush. A [`Fault`] is a disk or data failure.
+//! Each change to the set of memtables or files publishes a new immutable `TreeState`, which views
+//! use without waiting for the change. The redo file (`redo.rs`) can make a small memtable durable
+//! without a flush.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,4 @@
-//! Consistent read views of the LSM tree, and the immutable tree states that they read. Errors are
-//! reported as a [`Fault`], which is a disk or data failure.
+//! Consistent read views of the LSM tree, and the immutable tree states that they read.
 
 use std::sync::Arc;
 
@@ -22,8 +21,7 @@ use crate::value::COPIED_BYTES_MAX;
 pub(crate) struct TreeState {
     /// The active memtable, followed by the sealed one if there is one.
     pub(crate) memtables: Vec<Arc<Memtable>>,
-    /// The sorted runs, lowest (oldest) first. A run is a list of files that do not overlap, so a
-    /// point lookup searches at most one file in each.
+    /// The sorted runs, lowest (oldest) first. A point lookup searches at most one file in each.
     pub(crate) runs: Vec<Vec<SstFile>>,
     /// The tree's next sequence number when this state was created. A view with a lower `seqno`
     /// must not use this state, because its files may lack versions that the view needs.

@@ -1,6 +1,5 @@
 //! Read views of the `redb` engine, backed by read transactions. All tables share one B-tree, whose
-//! keys start with the table ID. Errors are reported as a [`Fault`], which is a disk or data
-//! failure.
+//! keys start with the table ID.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -7,9 +7,8 @@
 //!   view  ──► a snapshot: a sequence number
 //! ```
 //!
-//! The [`home`] crate manages the engine's directory, which keeps the data in a numbered *content
-//! directory*. `content-N/rocksdb` contains RocksDB's files, and `content-N/synced` holds the
-//! number of batches that the last sync covered.
+//! The [`home`] crate manages the engine's directory. `content-N/rocksdb` contains RocksDB's files,
+//! and `content-N/synced` holds the number of batches that the last sync covered.
 //!
 //! All tables share one column family, with the table ID as a key prefix. The same column family
 //! stores a batch counter. Because all tables share the memtables and SST files, a crash leaves a

@@ -1,9 +1,7 @@
 //! Opens, writes and syncs a `sled` database, and maintains the undo log with which read views
 //! emulate snapshots.
 //!
-//! The database lives in a *content directory*, a numbered subdirectory of the engine's directory.
-//! `home::Engine` builds the `Backend` on top of it, and switches to a new content directory to
-//! replace or defragment the data.
+//! `home::Engine` implements `Backend` on top of this store, and manages its content directories.
 //!
 //! Errors are reported as a `Fault`, a disk or data error. `sled` can panic on damaged files, and
 //! `catch_damage` converts such a panic into a `Fault`.

@@ -16,7 +16,7 @@
 //! | `content-N/synced` | the number of batches that the last sync covered |
 //!
 //! All tables share one `sled` tree, with the table ID as a key prefix. The same tree stores a
-//! counter of the write batches. A *view* is a consistent read snapshot of all tables.
+//! counter of the write batches.
 //!
 //! # When to use it
 //!

@@ -1,6 +1,6 @@
 //! An in-memory undo log that emulates snapshots, which `sled` lacks.
 //!
-//! Write batches are numbered consecutively. A *view* of batch `n` reads the `sled` tree as it was
+//! Write batches are numbered consecutively. A view of batch `n` reads the `sled` tree as it was
 //! just after that batch. The undo log keeps the overwritten values that open views still need.
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,10 +1,7 @@
 //! Lists a backup store, and reads and validates the manifests of its backups.
 //!
-//! Each backup has a number, a JSON *manifest* that describes it, and a data file. A *chain* is a
-//! full backup with the incremental ones that follow it. There are also two kinds of marker file:
-//!
-//! - A *hold* on a backup keeps all earlier backups from being pruned.
-//! - A *claim* announces that a writer is about to commit a backup with a certain number.
+//! Each backup has a number, a JSON manifest and a data file. Holds and claims (`commit.rs`) are
+//! stored as marker files.
 
 use std::collections::{BTreeMap, BTreeSet};
 

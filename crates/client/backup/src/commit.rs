@@ -31,15 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const FOLLOWS_COPY_TEXT: &str =
     "a cluster at other addresses has saved the backup before this one\n";
 
-/// A *hold*: a marker file that is written with a new backup, and keeps all earlier backups from
-/// being pruned.
+/// A hold, which is written with a new backup to keep all earlier ones from being pruned.
 #[derive(Clone, Copy)]
 pub(crate) struct RetentionHold {
     /// Why the hold is needed. See [`SaveOutcome::hold_reason`].
     pub(crate) reason: &'static str,
     /// Whether the previous backup was saved by a copy of this cluster. A copy has the same
-    /// timeline (the ID of a cluster's history), but other peer URLs. It proves that two clusters
-    /// write to the store, even before their backups have alternated.
+    /// timeline, but other peer URLs. It proves that two clusters write to the store, even before
+    /// their backups have alternated.
     pub(crate) follows_copy: bool,
 }
 

@@ -6,10 +6,11 @@
 //!                                             prune
 //! ```
 //!
-//! A [`BackupStore`] is a directory, or a prefix in an object storage bucket. It holds numbered
-//! backups. Each consists of a [`Manifest`] and a bbolt file: either a snapshot, or the leases and
-//! the new records of etcd's `key` bucket. A *chain* is a full backup with the incremental ones
-//! that follow it.
+//! A [`BackupStore`], or *target*, is a directory or a prefix in an object storage bucket. It holds
+//! numbered backups. Each consists of a [`Manifest`] and a bbolt file: either a snapshot, or the
+//! leases and the new records of etcd's `key` bucket. A *chain* is a full backup with the
+//! incremental ones that follow it. A *history* is a sequence of backups in which each continues
+//! the previous one. A restore, a forced start or a replaced cluster begins a new history.
 //!
 //! The functions of this crate do blocking file I/O. If their future is dropped, they remove their
 //! temporary files and kill their child processes.

@@ -1,10 +1,7 @@
 //! The manifest, a JSON file that describes one backup.
 //!
-//! - A *chain* is a full backup with the incremental ones that follow it.
-//! - A *target* is the directory or bucket that stores the backups.
-//! - The *registry* is the replicated state of the autopilot, etcdd's automatic cluster management.
-//! - A *history* of a cluster runs from its bootstrap, restore or forced start to the next such
-//!   event. Both the *timeline* and the *history ID* identify it.
+//! Both the timeline and the *history ID* identify the history that a backup belongs to. The
+//! history ID is random, and changes whenever the cluster is restored.
 
 use std::fmt;
 

@@ -1,12 +1,8 @@
 //! Summarizes which clusters have saved to a backup store, and reports problems that need an
 //! operator.
 //!
-//! - A *writer* is a cluster that saves backups to the store.
-//! - A *history* is a run of backups in which each continues the previous one. A restored or
-//!   replaced cluster starts a new history.
-//! - A *hold* marks a backup whose predecessor may belong to another cluster or history. It keeps
-//!   all earlier backups from being pruned.
-//! - A *tip* is the last backup of a history: the one before a hold, or the newest.
+//! A *writer* is a cluster that saves backups to the store. A *tip* is the last backup of a
+//! history: the one before a hold, or the newest.
 
 use proto::autopilotpb::BackupProblem;
 use recovery::TimelineRelation;

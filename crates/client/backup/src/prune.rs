@@ -1,8 +1,4 @@
 //! Applies the retention policy, by deleting expired backup chains.
-//!
-//! A *chain* is a full backup with the incremental ones that follow it. A *hold* marks a backup
-//! whose predecessor may come from another cluster, and keeps all earlier backups from being
-//! deleted.
 
 use std::time::Duration;
 

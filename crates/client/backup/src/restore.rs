@@ -1,5 +1,4 @@
-//! Restores a backup, by merging its chain (a full backup and the incremental ones after it) into
-//! one snapshot file.
+//! Restores a backup, by merging its chain into one snapshot file.
 //!
 //! Incremental backups contain only keys and leases. Everything else, such as users, roles and
 //! limits, is called *settings* here, and comes from a full backup.

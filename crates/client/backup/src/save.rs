@@ -1,11 +1,5 @@
 //! Saves a backup to a store, and decides whether it can be incremental.
 //!
-//! - A *chain* is a full backup with the incremental ones that follow it.
-//! - A *history* of a cluster runs from its bootstrap, restore or forced start to the next such
-//!   event. A *timeline* identifies it.
-//! - A *hold* is a marker file that keeps all earlier backups from being pruned.
-//! - A *recipient* is a public key to which backups are encrypted.
-//!
 //! If the previous backup may come from another cluster or history, the new backup is either
 //! refused, or starts a new chain and gets a hold.
 

@@ -8,9 +8,8 @@ use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
 use crate::store::BackupStore;
 
-/// Verifies the next few backups in the chain (a full backup and its incremental ones) that ends
-/// with `newest`, the backup that was just saved. `budget` tracks the position in the chain, and
-/// limits the bytes read.
+/// Verifies the next few backups in the chain that ends with `newest`, the backup that was just
+/// saved. `budget` tracks the position in the chain, and limits the bytes read.
 ///
 /// Returns `Ok(Some(_))` with the first damage found. An `Err` means that a file could not be read,
 /// so its content may still be intact.

@@ -1,10 +1,8 @@
 //! Resolves a restore point (the newest backup, a number, a revision or a time) to a backup and a
 //! revision.
 //!
-//! A *history* is a run of backups in which each continues the previous one. Restoring or replacing
-//! the cluster starts a new history, with a new *timeline* (an ID that also records where the
-//! history forked). Each backup includes a *time map*, which records the revision that was current
-//! at each time.
+//! Each history has its own timeline, which records where it forked. Each backup includes a time
+//! map.
 //!
 //! To restore to a time, the last history that had started by then is selected, and the time is
 //! looked up in that history's time map, as with `etcdctl get --time`. The backups' own timestamps

@@ -1,9 +1,7 @@
 //! The storage for backups, which is a directory or a prefix in an object storage bucket. Files
 //! appear in it atomically.
 //!
-//! Each backup has a data file, and a JSON *manifest* that describes it. Data files can be
-//! encrypted with `age`, which calls the public keys *recipients* and the private keys
-//! *identities*.
+//! Each backup has a JSON manifest and a data file, which can be encrypted (`encryption.rs`).
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{ErrorKind, Read};

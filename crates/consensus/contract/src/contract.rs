@@ -160,10 +160,9 @@ pub trait Consensus: Send {
     /// campaign, or on a member that still ignores vote requests because it has a leader.
     fn campaign_early(&mut self, _now: Time) {}
 
-    /// Returns whether a journal (an external log, such as one in PostgreSQL) orders and stores the
-    /// entries. Such an implementation has no quorum: a member may lead and propose without being
-    /// in the configuration. A delivered entry is durable in the journal, and need not be durable
-    /// on this member.
+    /// Returns whether a journal orders and stores the entries. Such an implementation has no
+    /// quorum: a member may lead and propose without being in the configuration. A delivered entry
+    /// is durable in the journal, and need not be durable on this member.
     fn has_journal(&self) -> bool {
         false
     }

@@ -17,10 +17,10 @@ pub enum JournalEffect {
         /// The request to send.
         request: Request,
     },
-    /// Download the checkpoint (a copy of the state that the journal stores), because the journal
-    /// no longer has the next entry. Deliver the checkpoint in the same way as a Raft snapshot,
-    /// with this member as both sender and recipient. Then report [`JournalEvent::Fetched`], even
-    /// after a failure. At most one download is in flight.
+    /// Download the checkpoint, because the journal no longer has the next entry. Deliver the
+    /// checkpoint in the same way as a Raft snapshot, with this member as both sender and
+    /// recipient. Then report [`JournalEvent::Fetched`], even after a failure. At most one download
+    /// is in flight.
     Fetch(Checkpoint),
     /// Stop the member immediately, because the journal has lost data. The consensus implementation
     /// takes no further action.

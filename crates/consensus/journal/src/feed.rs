@@ -1,8 +1,8 @@
 //! Buffers the committed entries that a follower receives from the newest known leader, until they
 //! can be appended to the local log.
 //!
-//! The authoritative log is the *journal*, which is stored in an external database. The leader's
-//! messages only save the follower from reading it, so buffered entries can safely be dropped.
+//! The journal is the authoritative log. The leader's messages only save the follower from reading
+//! it, so buffered entries can safely be dropped.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -1,8 +1,5 @@
-//! Detects data loss in the journal (the cluster's log in an external database), by comparing each
-//! read with what this member knows to be committed.
-//!
-//! A read returns a [`Page`]. It contains the journal's *head* (its current term and last index),
-//! and one *reign* per term, which records the term's leader and first index.
+//! Detects data loss in the journal, by comparing each read with what this member knows to be
+//! committed.
 //!
 //! Comparing reigns is enough to compare histories. A member gets a new ID at each start, and
 //! acquires a given term at only one log position. So a term and a leader ID identify all entries
@@ -78,8 +75,8 @@ pub(crate) fn has_reign(page: &Page, term: Term, leader: NodeId) -> bool {
 }
 
 /// Returns whether the page's reigns are consistent with an entry at `position`. The entry's term
-/// need not have a reign of its own, because a cluster can be created from a checkpoint (a
-/// snapshot), without the earlier reigns.
+/// need not have a reign of its own, because a cluster can be created from a checkpoint, without
+/// the earlier reigns.
 fn matches_position(page: &Page, position: Position) -> bool {
     let Position { term, index } = position;
     // Reigns up to `term` must start at or before `index`, and later reigns after it.

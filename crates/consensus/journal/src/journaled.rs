@@ -1,16 +1,6 @@
 //! The consensus state machine for a cluster whose log is a journal in an external database: its
 //! state, its role and its peer messages. The `calls` module schedules the journal calls and
 //! handles their results.
-//!
-//! The terms used here are:
-//!
-//! - *Head*: the journal's metadata record. A member *acquires* a term by updating it.
-//! - *Checkpoint*: a snapshot that is stored in the journal. A [`Marker`] is its position and
-//!   configuration.
-//! - *Leader record*: the term and leader of the newest accepted entry, persisted as the hard
-//!   state.
-//! - *Fenced*: a write was rejected because the journal's term or last index did not match.
-//! - *Ticket*: an ID that matches a response to its request.
 
 mod calls;
 

@@ -1,8 +1,7 @@
 //! The leader's writes to the journal, the cluster's log in an external database. Each write
 //! appends a batch of proposals, and confirms the linearizable reads that arrived before it.
 //!
-//! A write is *fenced* (rejected) if the leader's term or last index does not match the journal's
-//! *head*, its metadata record. A [`ReadTicket`] is the ID of a read index request.
+//! A write is fenced if the leader's term or last index does not match the journal's head.
 //!
 //! ```text
 //!   write ──► success ──► its entries and all earlier ones are committed

@@ -11,13 +11,9 @@
 //! Like `raft`, this crate is a sans-IO state machine. It requests one journal call at a time,
 //! through [`poll_journal`](consensus::Consensus::poll_journal).
 //!
-//! # Terms
-//!
-//! - The *head* is the journal's metadata record: term, leader, last index and a write counter.
-//! - A member becomes leader by *acquiring* a term, with a compare-and-swap on the head.
-//! - A *reign* is the journal's record of one term: its leader and its first index.
-//! - A *page* is the result of one read: the head, reigns and entries.
-//! - A *checkpoint* is a snapshot of the state machine that is stored in the journal.
+//! The [journal] crate defines the [head](journal::Head), [reigns](journal::Reign),
+//! [pages](journal::Page) and fenced writes. A member becomes leader by *acquiring* a term, with a
+//! compare-and-swap on the head.
 //!
 //! # Leaders and followers
 //!

@@ -1,8 +1,5 @@
-//! The member's local copy of the journal (the cluster's log in an external database). Committed
-//! entries pass through here on their way to the local log and the state machine.
-//!
-//! A *checkpoint* is a snapshot that is stored in the journal, and a [`Marker`] is its position and
-//! configuration. A [`WriteTicket`] is the sequence number of a write to the local log.
+//! The member's local copy of the journal. Committed entries pass through here on their way to the
+//! local log and the state machine.
 
 use consensus::kit::{ApplyProgress, Log, Writes};
 use consensus::{Effect, Limits, Marker, Start, WriteTicket};
@@ -10,9 +7,8 @@ use units::{Entry, HardState, Index, NodeId, Position, Term};
 
 use crate::outbox::JournalOutbox;
 
-/// The committed entries, and the *leader record*: the term and the leader of the newest accepted
-/// entry. The record is persisted as the hard state, so that data loss in the journal can be
-/// detected after a restart.
+/// The committed entries, and the leader record. The record is persisted as the hard state, so that
+/// data loss in the journal can be detected after a restart.
 ///
 /// # Invariants
 ///

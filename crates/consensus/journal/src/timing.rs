@@ -1,8 +1,8 @@
-//! The timeouts and intervals of consensus over a journal (a log in an external database). They are
-//! defined together, because they depend on each other.
+//! The timeouts and intervals of consensus over a journal. They are defined together, because they
+//! depend on each other.
 //!
-//! A leader shows that it is alive by writing to the journal, which changes the *head*, the
-//! journal's metadata record. A follower takes over if the head stays unchanged for too long.
+//! A leader shows that it is alive by writing to the journal, which changes the head. A follower
+//! takes over if the head stays unchanged for too long.
 
 use core::time::Duration;
 

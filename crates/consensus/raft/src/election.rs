@@ -1,8 +1,7 @@
 //! Leader election (§3.4), with pre-votes before a campaign (§9.6). Each § refers to Ongaro's Raft
 //! dissertation.
 //!
-//! A [`Position`] is an entry's term and index, ordered as elections compare logs. A
-//! [`WriteTicket`] is the sequence number of a log write.
+//! A [`Position`] is an entry's term and index, ordered as elections compare logs.
 
 use alloc::collections::BTreeMap;
 

@@ -258,7 +258,7 @@ impl Raft {
     }
 
     /// Sends a heartbeat to every peer. It carries the commit index, capped at the peer's match
-    /// index. It also carries the number of the latest *read round*, which peers echo to confirm
+    /// index. It also carries the number of the latest read round, which peers echo to confirm
     /// linearizable reads (see `reads.rs`).
     pub(crate) fn send_heartbeats(&mut self) {
         let safe_commit = self.safe_commit();

@@ -1,5 +1,4 @@
-//! The queue of outgoing effects, and of messages that must wait for a log write. A [`WriteTicket`]
-//! is the sequence number of such a write.
+//! The queue of outgoing effects, and of messages that must wait for a log write.
 
 use alloc::collections::VecDeque;
 

@@ -1,10 +1,9 @@
 //! The leader's replication progress and flow control for one peer, like `tracker.Progress` in
 //! etcd's Raft. Each § refers to Ongaro's Raft dissertation.
 //!
-//! A *probe* is an append that looks for the point at which the peer's log matches the leader's. A
-//! *read round* is an extra heartbeat that confirms leadership for linearizable reads. Under load,
-//! read rounds are far more frequent than regular heartbeats, so the retries that they trigger are
-//! rate-limited.
+//! A *probe* is an append that looks for the point at which the peer's log matches the leader's.
+//! Under load, read rounds (`reads.rs`) are far more frequent than regular heartbeats, so the
+//! retries that they trigger are rate-limited.
 
 use alloc::collections::VecDeque;
 

@@ -1,8 +1,5 @@
 //! The [`Raft`] state machine: dispatches messages by term and type, and collects the resulting
 //! effects. Each § refers to Ongaro's Raft dissertation.
-//!
-//! A [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that
-//! position. A [`WriteTicket`] identifies a log write, and a [`ReadTicket`] a read index request.
 
 use alloc::vec::Vec;
 use core::time::Duration;

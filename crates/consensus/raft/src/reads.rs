@@ -1,5 +1,4 @@
 //! Linearizable reads that bypass the log: the read index protocol (§6.4 of the Raft dissertation).
-//! A [`ReadTicket`] is the ID of a read index request.
 //!
 //! The leader records its commit index, confirms that it is still the leader, and then responds
 //! with that index. To confirm, it sends a *read round*: heartbeats that carry a round number. Once

@@ -1,7 +1,5 @@
 //! The leader's side of log replication (§3.5 of the Raft dissertation). Recent entries come from
 //! an in-memory cache, and older ones are read from disk asynchronously.
-//!
-//! A *read round* is a round of heartbeats that confirms leadership for linearizable reads.
 
 use alloc::collections::{BTreeSet, btree_map};
 

@@ -1,5 +1,5 @@
 //! Queues outgoing effects, and defers each message until the log write that it depends on is
-//! durable. A [`WriteTicket`] is the sequence number of a log write.
+//! durable.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,5 @@
 //! [`Raftrs`], which wraps raft-rs's `RawNode` and implements the [`Consensus`] trait on top of it.
 //! Function names call raft-rs the "library", and each § refers to Ongaro's Raft dissertation.
-//!
-//! A [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that
-//! position. A *ticket* is an ID: a [`WriteTicket`] identifies a log write, and a [`ReadTicket`] a
-//! read index request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Passes read index requests to raft-rs (the "library" in function names), and tracks them on the
-//! leader until they complete. A [`ReadTicket`] is the ID of such a request.
+//! leader until they complete.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,5 @@
 //! Converts messages, entries and configurations between the `consensus` crate's types and
-//! raft-rs's protobuf types (the "library" in the function names). A [`Marker`] is a snapshot's
-//! metadata, and a [`ReadTicket`] is the ID of a read index request.
+//! raft-rs's protobuf types (the "library" in the function names).
 //!
 //! Every `consensus` message is converted, except two that raft-rs never receives:
 //! [`Raftrs`](crate::Raftrs) handles proposals and leadership transfer requests itself. The

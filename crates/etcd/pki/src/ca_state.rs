@@ -24,8 +24,7 @@ use crate::ca::CertificateAuthority;
 use crate::error::Error;
 use crate::token::serial_prefix;
 
-/// The maximum number of retired CA pairs that are recorded. They must fit into the *registry*, the
-/// replicated state in which the cluster stores its machines and certificates.
+/// The maximum number of retired CA pairs that are recorded. They must fit into the registry.
 const RETIRED_MAX: usize = 16;
 
 /// The certificate chains of the client CA and of the peer CA, in that order, in PEM.
@@ -53,8 +52,7 @@ pub struct CaState {
     /// rotation step. They are stored here so that the machines stay removed if an older registry
     /// is restored.
     pub removed_machines: BTreeSet<String>,
-    /// The backup recipients (the public keys to which backups are encrypted) whose private keys
-    /// have leaked. No CA key is encrypted to them.
+    /// The backup recipients whose private keys have leaked. No CA key is encrypted to them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaked_recipients: BTreeSet<String>,
     /// Whether a machine was removed during the last rotation, and so may have the new CA keys.

@@ -1,8 +1,7 @@
 //! A cluster's CAs with their private keys, and the certificates that they issue to machines.
 //!
-//! A machine is a host that runs a member. It gets three certificates: one for serving clients, one
-//! for peer connections, and one for the `root` user. Arrays of three hold them, or their keys, in
-//! that order.
+//! A machine gets three certificates: one for serving clients, one for peer connections, and one
+//! for the `root` user. Arrays of three hold them, or their keys, in that order.
 //!
 //! A cluster has two CAs, the client CA and the peer CA, and arrays of two use that order. During a
 //! CA rotation, the cluster trusts both the old pair and the new pair.

@@ -1,6 +1,5 @@
-//! The PKI of a cluster that manages its own membership and certificates (an *autopilot* cluster):
-//! its two CAs, its join tokens, and each machine's certificate files. A machine is a host that has
-//! run `etcdd init` or `etcdd join`.
+//! The PKI of an autopilot cluster: its two CAs, its join tokens, and each machine's certificate
+//! files.
 //!
 //! ```text
 //!   client CA ──► each member's server certificate, `root`, and other users

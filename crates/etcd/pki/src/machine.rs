@@ -2,8 +2,8 @@
 //! is separate from the data directory, so it survives the replacement of the host's member.
 //! `docs/reference/data-directory.md` lists the files.
 //!
-//! A machine is a host that runs a member. Its credential is a long-lived secret with which it
-//! requests certificates from the cluster.
+//! A machine's *credential* is a long-lived secret with which it requests certificates from the
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::env;

@@ -1,5 +1,4 @@
-//! Key proofs, with which a machine (a host that runs a member) shows that it took part in the last
-//! CA rotation.
+//! Key proofs, with which a machine shows that it took part in the last CA rotation.
 //!
 //! A machine identifies itself with a secret credential. The credential never changes, so a copy of
 //! an old disk has it too. But only a machine that was present during the rotation has the private

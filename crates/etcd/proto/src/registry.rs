@@ -1,7 +1,4 @@
-//! Methods on the registry, which is the autopilot's replicated state: members, join tokens,
-//! machines, certificates and shared settings.
-//!
-//! The autopilot is the component that joins machines, issues certificates and schedules backups.
+//! Methods on the registry.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -95,8 +92,7 @@ impl Registry {
 
 impl CaRotateRequest {
     /// Returns whether the rotation responds to a compromised key. That is the case if the request
-    /// lists a lost machine, or changes the recipients (public keys) to which backups are
-    /// encrypted.
+    /// lists a lost machine, or changes the recipients to which backups are encrypted.
     #[must_use]
     pub fn has_compromised_keys(&self) -> bool {
         let lists = [&self.lost_machines, &self.leaked_recipients, &self.new_recipients];

@@ -1,12 +1,4 @@
-//! The [`Journal`] trait and its errors. A journal is a cluster's log in an external database, such
-//! as PostgreSQL. The methods use these terms:
-//!
-//! - The [`Head`] is the cluster's metadata record. Writes are conditional on it, and a write whose
-//!   condition fails is *fenced*.
-//! - A [`Fence`] is a leader's fencing token. It is current until another term is acquired.
-//! - A [`Reign`](crate::Reign) is the record of one term: its leader and its first index.
-//! - A [`Checkpoint`] is a snapshot of the state machine. It is stored in chunks, called *pieces*.
-//! - A [`Fault`] is a failed database call.
+//! The [`Journal`] trait and its errors. A [`Fault`] here is a failed database call.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,8 +8,8 @@ use units::{ClusterId, Index, NodeId, Term};
 
 use crate::{Batch, Checkpoint, CheckpointId, Fence, Head, Page};
 
-/// The maximum size of a checkpoint piece (one chunk of a stored snapshot), in bytes. Writing a
-/// piece must not delay appends for long.
+/// The maximum size of a checkpoint chunk, in bytes. Writing a chunk must not delay appends for
+/// long.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
 /// A connection to one cluster's journal. Calls block, up to a timeout that the implementation
@@ -30,13 +22,13 @@ pub trait Journal: Send {
     /// Returns a fault if the database call fails.
     fn head(&mut self) -> Result<Option<Head>, Fault>;
 
-    /// Creates the cluster, optionally from a checkpoint whose pieces are already stored. In that
+    /// Creates the cluster, optionally from a checkpoint whose chunks are already stored. In that
     /// case, the head's `term` is the checkpoint's term, and its `last`, `commit` and `trimmed` are
     /// the checkpoint's index. All other numbers start at 0.
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Fenced`] if the cluster exists, or if a piece is missing.
+    /// Returns [`Error::Fenced`] if the cluster exists, or if a chunk is missing.
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error>;
 
     /// Makes `leader` the leader of the new term `term`. Records the term's
@@ -69,7 +61,7 @@ pub trait Journal: Send {
     /// are corrupt or missing.
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault>;
 
-    /// Stores one piece of a checkpoint. The cluster need not exist yet. The call may be retried
+    /// Stores one chunk of a checkpoint. The cluster need not exist yet. The call may be retried
     /// with the same data.
     ///
     /// # Errors
@@ -78,7 +70,7 @@ pub trait Journal: Send {
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault>;
 
     /// Publishes a checkpoint as the newest one, and raises the head's `commit` to the checkpoint's
-    /// index. The fence must still be current, and all pieces must be stored. The index must be at
+    /// index. The fence must still be current, and all chunks must be stored. The index must be at
     /// most the head's `last`, and at least the index of the previous checkpoint. The call is
     /// idempotent.
     ///
@@ -87,17 +79,17 @@ pub trait Journal: Send {
     /// Returns [`Error::Fenced`] if any of these conditions fails.
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error>;
 
-    /// Reads a piece of a checkpoint. Returns `None` if it was removed.
+    /// Reads a chunk of a checkpoint. Returns `None` if it was removed.
     ///
     /// # Errors
     ///
-    /// Returns a fault if the database call fails, of kind [`FaultKind::Damaged`] if the piece is
+    /// Returns a fault if the database call fails, of kind [`FaultKind::Damaged`] if the chunk is
     /// corrupt.
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault>;
 
-    /// Removes the entries that the newest checkpoint covers, and the pieces of all other
+    /// Removes the entries that the newest checkpoint covers, and the chunks of all other
     /// checkpoints. Reigns are never removed. The leader must not call this while it is storing
-    /// pieces.
+    /// chunks.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! The encoding of a batch of log entries in a journal, which is a cluster's log in an external
-//! database. A batch is the entries that the leader appends in one write.
+//! The encoding of a batch of log entries in a journal. A batch is the entries that the leader
+//! appends in one write.
 //!
 //! ```text
 //!   for each entry: kind (1 byte), length (4 bytes), data        then: CRC-32C (4 bytes)

@@ -1,10 +1,7 @@
-//! An in-memory journal for fault injection. A journal is a cluster's log in an external database.
-//! This one models a database primary with a synchronous standby. The test chooses a fault, called
-//! a [`Mishap`], for each call.
+//! An in-memory journal for fault injection, which models a database primary with a synchronous
+//! standby. The test chooses a fault, called a [`Mishap`], for each call.
 //!
-//! A write is *visible* once the primary has it, and *durable* once the standby has it. Writes are
-//! conditional on the cluster's metadata record (the [`Head`]), and a write whose condition fails
-//! is *fenced*. A *piece* is one chunk of a checkpoint, which is a stored snapshot.
+//! A write is *visible* once the primary has it, and *durable* once the standby has it.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -168,7 +165,7 @@ impl Mishap {
 }
 
 impl JournalWrite {
-    /// Applies the write, and returns the new head. Returns `None` if a checkpoint piece is stored
+    /// Applies the write, and returns the new head. Returns `None` if a checkpoint chunk is stored
     /// before the cluster exists.
     fn apply(&self, memory: &mut Memory) -> Result<Option<Head>, Error> {
         match self {

@@ -1,5 +1,4 @@
-//! The records that a journal (a cluster's log in an external database) stores: metadata, leader
-//! terms, batches of entries, and checkpoints.
+//! The records that a journal stores: metadata, leader terms, batches of entries, and checkpoints.
 
 use alloc::vec::Vec;
 
@@ -80,16 +79,16 @@ pub struct Page {
     pub entries: Vec<Entry>,
 }
 
-/// A snapshot of the state machine. It is stored in the journal in chunks, called pieces.
+/// A snapshot of the state machine. It is stored in the journal in chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The ID under which the pieces are stored.
+    /// The ID under which the chunks are stored.
     pub id: CheckpointId,
     /// The last entry that the checkpoint covers.
     pub position: Position,
-    /// The number of pieces. They are numbered from 0.
+    /// The number of chunks. They are numbered from 0.
     pub pieces: u32,
-    /// The total size of the pieces, in bytes.
+    /// The total size of the chunks, in bytes.
     pub bytes: u64,
 }
 

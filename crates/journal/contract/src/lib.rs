@@ -7,8 +7,7 @@
 //!      └── committed entries ──┘             entries and checkpoints, to catch up ──┘
 //! ```
 //!
-//! Each cluster has one metadata record, the [`Head`], which holds the current term and leader. A
-//! checkpoint is a snapshot of the state machine that is stored in the journal.
+//! Each cluster has one metadata record, the [`Head`], which holds the current term and leader.
 //!
 //! Every write is conditional, and has one of three outcomes: it succeeds, it is
 //! [fenced](Error::Fenced) because its condition failed, or its outcome is

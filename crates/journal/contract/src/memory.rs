@@ -1,10 +1,4 @@
-//! The simplest implementation of a journal, which is a cluster's log in an external database. It
-//! keeps one cluster's log in memory instead.
-//!
-//! Writes are conditional on the cluster's metadata record (the [`Head`]), and fail with
-//! [`Error::Fenced`] if the condition does not hold. A [`Reign`] records the leader and the first
-//! index of a term. A checkpoint is a snapshot of the state machine, stored in chunks called
-//! pieces.
+//! The simplest implementation of a journal, which keeps one cluster's log in memory.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

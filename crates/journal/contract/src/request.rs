@@ -1,5 +1,4 @@
-//! Requests and responses that represent calls to the journal, which is a cluster's log in an
-//! external database.
+//! Requests and responses that represent calls to the journal.
 //!
 //! The consensus state machine does no I/O. It emits a [`Request`], and its driver executes the
 //! request and passes the response back.

@@ -1,6 +1,5 @@
-//! A thread-safe in-memory journal with fault injection. A journal is a cluster's log in an
-//! external database, and tests of whole members use this one in place of that database. A
-//! [`Mishap`] is a fault to inject into a call.
+//! A thread-safe in-memory journal with fault injection. Tests of whole members use it in place of
+//! a database.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

@@ -1,12 +1,8 @@
-//! The tests that every journal (a cluster's log in an external database) must pass. An
-//! implementation's crate implements [`World`], and calls [`run`] in a test. All tests share one
-//! database, because starting one can be slow.
+//! The tests that every journal must pass. An implementation's crate implements [`World`], and
+//! calls [`run`] in a test. All tests share one database, because starting one can be slow.
 //!
 //! The tests simulate a retry after a lost response by making the same call twice, because that is
 //! what the database sees.
-//!
-//! The *head* is a cluster's metadata record, and a *fence* is a leader's fencing token. A
-//! *checkpoint* is a snapshot that is stored in chunks, called *pieces*.
 
 mod checkpoints;
 mod entries;
@@ -107,7 +103,7 @@ fn read(journal: &mut dyn Journal, first: u64, bytes_max: usize) -> Page {
     page.expect("the database call must succeed").expect("the cluster exists")
 }
 
-/// Returns a checkpoint with two pieces (chunks), in the term of [`FENCE`].
+/// Returns a checkpoint with two chunks, in the term of [`FENCE`].
 fn checkpoint(id: u64, index: u64) -> Checkpoint {
     let position = Position { term: FENCE.term, index: Index(index) };
     Checkpoint { id: CheckpointId(u64::MAX - id), position, pieces: 2, bytes: 2 }
@@ -120,7 +116,7 @@ fn put_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) {
     }
 }
 
-/// Returns whether all pieces that [`put_pieces`] stores can be read back.
+/// Returns whether all chunks that [`put_pieces`] stores can be read back.
 fn has_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) -> bool {
     (0..checkpoint.pieces).all(|number| {
         let piece = journal.piece(checkpoint.id, number).expect("the database call must succeed");

@@ -1,10 +1,6 @@
 //! Implements [`Journal`], a cluster's log in an external database, on PostgreSQL. Each call runs
 //! one of the SQL functions in `schema/1.sql`, except for the appends that the `head_row` module
 //! optimizes.
-//!
-//! The head is the cluster's metadata row. Writes are conditional on it, and a write whose
-//! condition fails returns [`Error::Fenced`]. A checkpoint is a snapshot that is stored in chunks,
-//! called pieces. A [`Fault`] is a failed database call.
 
 use std::fmt;
 use std::sync::Arc;
@@ -253,7 +249,7 @@ impl Journal for PostgresJournal {
         let arguments =
             QueryArguments::default().with_id(id.0).with_bigints(&[u64::from(number)])?;
         let row = self.query(READ_PIECE, &arguments)?;
-        // If the piece is missing, try another host next time. This one may be a former primary,
+        // If the chunk is missing, try another host next time. This one may be a former primary,
         // which lacks the newer checkpoints.
         if let (None, Some((_, host_index))) = (&row, &self.session) {
             self.hosts.avoid(*host_index);

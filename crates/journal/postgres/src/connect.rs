@@ -1,5 +1,5 @@
-//! Connects to the PostgreSQL database that holds a cluster's journal (its log): finds the host in
-//! the URL that accepts writes, and logs in. Every failure is reported as a [`Fault`].
+//! Connects to the PostgreSQL database that holds a cluster's journal: finds the host in the URL
+//! that accepts writes, and logs in. Every failure is reported as a [`Fault`].
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! The location of a cluster's journal (its log in PostgreSQL), from which connections are opened.
+//! The location of a cluster's journal, from which connections are opened.
 
 use std::path::Path;
 use std::sync::Arc;

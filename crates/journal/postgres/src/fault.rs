@@ -1,5 +1,4 @@
-//! Classifies PostgreSQL server errors and connection errors. Each becomes a [`Fault`], the error
-//! type for a failed call to the journal (a cluster's log in the database).
+//! Classifies PostgreSQL server errors and connection errors as [`Fault`]s.
 
 use std::error::Error as _;
 use std::io;

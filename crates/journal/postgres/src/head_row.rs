@@ -1,5 +1,5 @@
-//! Keeps appends to the journal (a cluster's log in PostgreSQL) fast while the server retains old
-//! versions of the head row. That is the per-cluster metadata row, which every append updates.
+//! Keeps appends to the journal fast while the server retains old versions of the head row. That is
+//! the per-cluster metadata row, which every append updates.
 //!
 //! While another client holds a snapshot open, as `pg_dump` does, the server keeps every version of
 //! the row, and an index lookup visits all of them. The versions also fill the row's page, so the

@@ -1,5 +1,4 @@
-//! Stores the journal in PostgreSQL. The journal is a cluster's log in an external database, and
-//! replaces Raft replication.
+//! Stores the journal in PostgreSQL.
 //!
 //! ```text
 //!   URL, name ──► Database ── open ──► Postgres ── one statement ──► a function in the schema

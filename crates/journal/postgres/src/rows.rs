@@ -1,5 +1,5 @@
-//! Converts between PostgreSQL rows and the records of a journal, which is a cluster's log in an
-//! external database. A malformed row results in a [`Fault`] of kind [`FaultKind::Damaged`].
+//! Converts between PostgreSQL rows and the records of a journal. A malformed row results in a
+//! [`Fault`] of kind [`FaultKind::Damaged`].
 
 use bytes::Bytes;
 use journal::{Checkpoint, CheckpointId, Fault, FaultKind, Head, Page, Reign, decode_entries};

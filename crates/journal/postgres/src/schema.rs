@@ -1,5 +1,5 @@
-//! Checks a PostgreSQL server after connecting, and creates or migrates the tables of the journal
-//! (a cluster's log in the database). Every failure is reported as a [`Fault`].
+//! Checks a PostgreSQL server after connecting, and creates or migrates the tables of the journal.
+//! Every failure is reported as a [`Fault`].
 
 use std::cmp::Ordering;
 

@@ -1,5 +1,5 @@
 //! Turns the parameters of a PostgreSQL URL into login and TLS settings, following libpq's rules.
-//! The URL locates the journal, which is a cluster's log in the database.
+//! The URL locates the journal.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

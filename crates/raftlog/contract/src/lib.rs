@@ -5,10 +5,9 @@
 //!   trim (marker) drops the head;  install (marker) drops everything;  readers run concurrently
 //! ```
 //!
-//! Entries are appended in index order, and read back unchanged, even after a crash. A [`Marker`]
-//! is a snapshot position: the member can restart from it without the entries up to that position.
-//! To *trim* the log is to drop those entries (log compaction in the Raft paper). To *install* a
-//! marker is to discard all entries after the member has received a snapshot from the leader.
+//! Entries are appended in index order, and read back unchanged, even after a crash. A trim drops
+//! the entries up to a [`Marker`] (log compaction in the Raft paper). To *install* a marker is to
+//! discard all entries after the member has received a snapshot from the leader.
 //!
 //! # Invariants
 //!

@@ -40,8 +40,7 @@ struct MemoryDiskState {
     injected_fault: Option<Fault>,
 }
 
-/// The content of a log at one point in time. The entries directly follow the marker, which is the
-/// snapshot position up to which the log is trimmed.
+/// The content of a log at one point in time. The entries directly follow the marker.
 #[derive(Debug, Default)]
 struct LogImage {
     marker: Marker,

@@ -1,5 +1,4 @@
-//! The encoding of a Raft log as keys and values. All integers are big-endian. The *marker* is the
-//! snapshot position up to which the log is trimmed. For *generation*, see [`LogGeneration`].
+//! The encoding of a Raft log as keys and values. All integers are big-endian.
 //!
 //! | key | value |
 //! |---|---|

@@ -1,9 +1,8 @@
 //! A Raft log on top of an ordered key-value store, shared by the RocksDB and `sled` logs.
 //!
 //! Appended entries are buffered, and each sync writes them as one atomic batch, called a *group*
-//! (as in group commit). The *marker* is the snapshot position up to which the log has been
-//! trimmed. Entry keys include a *generation*, which each snapshot install increments to discard
-//! all entries at once.
+//! (as in group commit). Each snapshot install increments a generation in the entry keys, to
+//! discard all entries at once.
 //!
 //! ```text
 //!   append ──► buffer in memory ──► sync ──► one group: entries, hard state ──► store ──► disk

@@ -1,8 +1,5 @@
 //! The writer side of a Raft log in a key-value store. It buffers appends, and writes each sync,
-//! trim or snapshot install as one atomic batch, called a *group*.
-//!
-//! A *marker* is a snapshot position, up to which the log is trimmed. Entry keys include a
-//! *generation*, which each snapshot install increments to discard all entries at once.
+//! trim or snapshot install as one group.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,8 +1,4 @@
 //! Creates a Raft log in a key-value store, or opens an existing one and checks its consistency.
-//!
-//! A *group* is one atomic write to the store. The *watermark* is a file outside the store that
-//! counts the synced groups, so that lost groups can be detected. The *marker* is the snapshot
-//! position up to which the log is trimmed.
 
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,6 @@
 //! The interface that a key-value store must provide to store a Raft log.
 //!
-//! The log writes to the store in *groups*. A group is one atomic batch, which contains everything
-//! that was appended since the last sync.
+//! The log writes each group to the store as one atomic batch.
 
 use std::ops::Range;
 use std::path::Path;

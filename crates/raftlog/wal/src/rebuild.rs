@@ -1,5 +1,5 @@
 //! Rebuilds the log's in-memory index from the entries and snapshot markers found during WAL
-//! replay. A marker is etcd's snapshot record: a position from which the log can be replayed.
+//! replay.
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,4 @@
-//! The WAL's file format, which is etcd's: encodes and decodes frames and the records in them. A
-//! *marker* is etcd's snapshot record.
+//! The WAL's file format, which is etcd's: encodes and decodes frames and the records in them.
 //!
 //! ```text
 //!   frame    length, 8 bytes little-endian │ record │ padding to a multiple of 8

@@ -1,6 +1,4 @@
 //! Replays the WAL on startup: reads and validates the records of all segments in order.
-//!
-//! A *group* is the set of records in one write and fsync. A *marker* is etcd's snapshot record.
 
 use std::mem;
 

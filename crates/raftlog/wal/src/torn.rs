@@ -1,9 +1,9 @@
-//! Distinguishes a torn write at the end of the WAL, which can be discarded, from corruption.
+//! Distinguishes corruption from a *torn* write at the end of the WAL: one that a crash
+//! interrupted, and that can be discarded.
 //!
-//! The WAL is written in groups of records, with one write and one fsync per group. After a crash,
-//! some sectors of the last group may have their old content. Such sectors contain zeros, because
-//! segments are preallocated, or they lie beyond the end of the file, because the file system lost
-//! the new length. Corruption, in contrast, can affect any byte.
+//! After a crash, some sectors of the last group may have their old content. Such sectors contain
+//! zeros, because segments are preallocated, or they lie beyond the end of the file, because the
+//! file system lost the new length. Corruption, in contrast, can affect any byte.
 //!
 //! The last group is torn if its first incomplete record has such a sector *and* no later record
 //! shows that the group was synced. The group was then never acknowledged, and may be discarded.

@@ -1,5 +1,5 @@
-//! Reads and validates the WAL's segment files on startup, and repairs a torn write in the last
-//! one. A write is *torn* if a crash interrupted it; see `torn.rs`.
+//! Reads and validates the WAL's segment files on startup, and repairs a torn write in the last one
+//! (`torn.rs`).
 
 use bytes::Bytes;
 use home::EngineProgress;

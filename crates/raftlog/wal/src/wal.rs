@@ -1,7 +1,4 @@
 //! The WAL's writer: group commit, segment rotation, trimming and snapshot installation.
-//!
-//! A *group* is everything appended since the last sync; it takes one write and one fsync. A
-//! *marker* is etcd's snapshot record: a position from which the log can be replayed.
 
 use std::mem;
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! Support for copying an engine's database while writes continue, which is how
-//! [`Engine`](crate::Engine) defragments. The copy first reads all records from a *view*, which is
-//! a consistent snapshot of the database. It then applies the *backlog*: the batches that were
-//! written after the view was taken.
+//! [`Engine`](crate::Engine) defragments. The copy first reads all records from a view. It then
+//! applies the *backlog*: the batches that were written after the view was taken.
 //!
 //! ```text
 //!   view ──► ViewRecords ──► new database ◄── WriteBacklog ◄── batches written in the meantime

@@ -1,12 +1,10 @@
 //! A generic storage engine, built on a database that implements [`ContentStore`].
 //!
-//! The engine has a single writer, and rejects all writes after a *fault*, which is a disk or data
-//! error. Its database is in a *content directory*, a numbered subdirectory of its [`StorageDir`].
-//! To replace or defragment its data, the engine creates a new database in the next content
-//! directory, and switches to it atomically by updating the *marker file*.
+//! The engine has a single writer, and rejects all writes after a fault. To replace or defragment
+//! its data, it creates a new database in the next content directory of its [`StorageDir`], and
+//! switches to it atomically by updating the marker file.
 //!
-//! A defragmentation copies the live records while writes continue. The batches written in the
-//! meantime form the *backlog*, which the copy applies before the switch.
+//! A defragmentation copies the live records while writes continue (`copy.rs`).
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -4,8 +4,7 @@
 //! (TRIM) commands to the disk, fsyncs of the Raft log have to wait for those commands, which take
 //! about a millisecond per megabyte. Small steps keep each such delay short.
 //!
-//! The steps are throttled by *pacers*. Each member has a [`Pacer`], which slows down background
-//! work in favor of client requests.
+//! The member's [`Pacer`] throttles the steps in favor of client requests.
 
 use std::collections::VecDeque;
 use std::fs::File;

@@ -1,9 +1,9 @@
 //! Directory management shared by the storage engines and the Raft log implementations.
 //!
-//! Each engine or log, called a *component* here, owns one *storage directory*. It keeps its
-//! database in a numbered subdirectory, a *content directory*. A *marker file* records which
-//! content directory is current. To replace all data atomically, a component writes the next
-//! content directory, and then updates the marker.
+//! Each storage engine or Raft log owns one *storage directory*. It keeps its database in a
+//! numbered subdirectory, a *content directory*. A *marker file* records which content directory is
+//! current. To replace all data atomically, a component writes the next content directory, and then
+//! updates the marker.
 //!
 //! This crate also tracks how much of a database is durable, frees deleted files
 //! [gradually](free_gradually), and provides [file locks](LockableFile) that are released on drop.

@@ -2,8 +2,7 @@
 //! them again, and how large its reserve is.
 //!
 //! The *reserve* is a ballast file. A member deletes it when the disk is nearly full, so that it
-//! can still log and apply the requests that free up space. A *merge* is an LSM compaction, which
-//! is unrelated to the compaction of etcd revisions.
+//! can still log and apply the requests that free up space. "Merge" means an LSM compaction.
 
 /// The space set aside for the Raft log: the rest of its current segment and the next one, at 8 MB
 /// each.

@@ -1,9 +1,7 @@
-//! [`StorageDir`], the directory in which a storage engine or a Raft log (a *component*) keeps its
-//! files.
+//! [`StorageDir`], the directory in which a storage engine or a Raft log keeps its files.
 //!
-//! It contains a lock file, numbered *content directories* with one database each, and a *marker
-//! file*. The marker records the owning component, the format version, and the number of the
-//! current content directory.
+//! It contains a lock file, the content directories and the marker file. The marker records the
+//! owning component, the format version, and the number of the current content directory.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Write};

@@ -100,8 +100,8 @@ macro_rules! power_cuts {
     };
 }
 
-/// Defines tests for views (read snapshots) that are still in use after the database is replaced or
-/// the engine is closed. The tests are for engines whose views keep the files locked.
+/// Defines tests for views that are still in use after the database is replaced or the engine is
+/// closed. The tests are for engines whose views keep the files locked.
 #[macro_export]
 macro_rules! contents {
     ($open:expr) => {

@@ -107,8 +107,8 @@ struct DiskImage {
     survived: BTreeSet<(u64, u64)>,
     /// The coexisting restores that this member has seen, or has heard of in a peer's report.
     heard_coexisting: BTreeSet<u64>,
-    /// The history that last fenced (permanently stopped) the member. `rejected` holds those whose
-    /// fence an operator has lifted.
+    /// The history that last fenced the member. `rejected` holds those whose fence an operator has
+    /// lifted.
     fenced_by: u64,
     rejected: BTreeSet<u64>,
     /// Whether a forced start has fenced the member, and no operator has lifted the fence.

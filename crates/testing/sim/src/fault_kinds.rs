@@ -53,8 +53,7 @@ pub enum FaultKind {
     GarbageTail,
     /// The leader loses its connections to all other members, but not to clients.
     IsolateLeader,
-    /// For a while, a member's calls to the journal (the external database that stores the log in
-    /// some runs) fail.
+    /// For a while, a member's calls to the journal fail.
     JournalCut,
     /// For a while, the calls of all members to the journal fail.
     JournalDown,

@@ -25,9 +25,8 @@
 //! damaged record returns the fault that a checksum mismatch would cause.
 //!
 //! In about half of the runs, members also run `upkeep`, the background maintenance: corruption
-//! checks, repairs, learner promotions and version changes. A member whose data a fault may have
-//! changed is a *suspect* (`checks/upkeep.rs`). Clients avoid it, and its data must be correct
-//! again at the end of the run.
+//! checks, repairs, learner promotions and version changes. Clients avoid a suspect member
+//! (`checks/upkeep.rs`), and its data must be correct again at the end of the run.
 //!
 //! Members start through the state machines of `lifecycle` (`world/starts.rs`). In some runs,
 //! bootstrap members start late, flags are wrong, and the power fails between two startup steps.
@@ -36,12 +35,11 @@
 //! of all runs, some members start without the failover handling of `node`, like an earlier
 //! release.
 //!
-//! With [`ConsensusKind::Journal`], the log is stored in a *journal*: an external database that
-//! replaces Raft. Its calls fail, arrive late or are rolled back by a database failover
-//! (`world/database.rs`). On each start, a member gets a new ID and an in-memory log. Clients and
-//! checks are the same, except that the journal takes the place of the quorum
-//! (`checks/journal_history.rs`). Some of these runs end with a failover that loses acknowledged
-//! entries (`world/convergence.rs`). Runs with a journal have no users and no upkeep.
+//! With [`ConsensusKind::Journal`], a journal replaces Raft. Its calls fail, arrive late or are
+//! rolled back by a database failover (`world/database.rs`). On each start, a member gets a new ID
+//! and an in-memory log. Clients and checks are the same, except that the journal takes the place
+//! of the quorum (`checks/journal_history.rs`). Some of these runs end with a failover that loses
+//! acknowledged entries (`world/convergence.rs`). Runs with a journal have no users and no upkeep.
 //!
 //! With [`Options::autopilot`], the leader adds and removes voters by itself
 //! (`world/reconciler.rs`). The operator only provides machines and sets the desired state

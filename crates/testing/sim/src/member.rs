@@ -40,7 +40,7 @@ use self::upkeep::OfflineMember;
 use actions::Action;
 use running::{RunningMember, Worker};
 
-/// The etcd version and the command level (the set of replicated features) of the newest release.
+/// The etcd version and the command level of the newest release.
 pub(crate) const NEWEST: CommonVersion =
     CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::NEWEST };
 

@@ -58,7 +58,7 @@ pub(crate) struct Model {
     pub(crate) corrupt: BTreeSet<u64>,
     /// The cluster's command level, which determines the commands that it supports.
     level: u16,
-    /// Whether this is a mixed cluster, which etcd members can join.
+    /// Whether this is a mixed cluster.
     pub(crate) is_mixed: bool,
     /// The indexes of the entries that switched between a mixed and an etcdd-only cluster.
     floors: Vec<Index>,

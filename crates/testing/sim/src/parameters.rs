@@ -87,7 +87,7 @@ pub(crate) struct Parameters {
     pub(crate) upkeep: Option<UpkeepParameters>,
     pub(crate) failover: FailoverParameters,
     pub(crate) starts: StartParameters,
-    /// The behavior of the journal (an external database that stores the log), if members use one.
+    /// The behavior of the journal, if members use one.
     pub(crate) journal: Option<JournalParameters>,
     pub(crate) autopilot: Option<AutopilotParameters>,
 }

@@ -1,7 +1,5 @@
 //! The interface between a member and the network: [`Transport`] sends to peers, and [`Sink`]
-//! receives from them. A *frame* is one encoded message, and a [`Lane`] is an ordered channel of
-//! frames to one peer. A *call* is an RPC between members. A *mixed cluster* is one in which some
-//! members may run etcd instead of etcdd.
+//! receives from them. A *call* is an RPC between members.
 
 use alloc::boxed::Box;
 use alloc::string::String;

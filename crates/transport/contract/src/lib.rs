@@ -7,10 +7,9 @@
 //! ```
 //!
 //! A *frame* is one encoded message. A member passes it to its [`Transport`] with the receiver's ID
-//! and a [`Lane`], which is one of three independent, ordered channels to that peer. The receiver's
-//! transport delivers the frame to its [`Sink`]. No method blocks: a frame that cannot be queued is
-//! dropped and the peer is reported as unreachable, and results are delivered to the sender's own
-//! sink.
+//! and a [`Lane`]. The receiver's transport delivers the frame to its [`Sink`]. No method blocks: a
+//! frame that cannot be queued is dropped and the peer is reported as unreachable, and results are
+//! delivered to the sender's own sink.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,5 @@
-//! An in-process network for tests, which can partition members and drop frames (encoded messages).
-//! [`Network`] connects the members, and [`Memory`] is the [`Transport`] of one member.
+//! An in-process network for tests, which can partition members and drop frames. [`Network`]
+//! connects the members, and [`Memory`] is the [`Transport`] of one member.
 //!
 //! All members must run in the same process. Nothing is persisted or encrypted.
 

@@ -1,6 +1,4 @@
-//! The types that a transport needs in a mixed cluster, where some members may run etcd instead of
-//! etcdd. In the names and messages of this module, an "open" cluster is a mixed one, and a
-//! "closed" cluster is etcdd-only.
+//! The types that a transport needs in a mixed cluster.
 
 use core::fmt;
 

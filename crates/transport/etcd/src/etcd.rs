@@ -1,7 +1,6 @@
 //! [`EtcdTransport`], the [`Transport`] that talks to peers in etcd's HTTP protocol.
 //!
-//! It is used in a *mixed cluster*, where some members may run etcd. An *unlisted* peer is a member
-//! that has connected, but is not in this member's peer list, which may be out of date.
+//! It is used only in a mixed cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -7,9 +7,8 @@
 //!   send_snapshot ──► POST /raft/snapshot ──► Sink::snapshot
 //! ```
 //!
-//! The terms are those of the `transport` crate: a *frame* is one encoded Raft message, a *lane* is
-//! an ordered channel of frames to one peer, and the *sink* receives incoming traffic. The *native*
-//! transport is the one that etcdd members use among themselves.
+//! The [`transport`] crate defines frames, lanes and the sink. The *native* transport is the one
+//! that etcdd members use among themselves.
 //!
 //! [`EtcdTransport`] implements etcd's protocol over HTTP/1.1. A [`Prober`] detects whether a peer
 //! runs etcd or etcdd. [`MixedTransport`] uses the probe results to choose between etcd's protocol

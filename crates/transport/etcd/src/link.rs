@@ -3,7 +3,7 @@
 //!
 //! A *link* is this member's state for one peer. A *stream* is a long-lived HTTP response that
 //! carries Raft messages: the receiver sends a `GET` request, and the sender writes the response
-//! body. The protocol is only used in a *mixed cluster*, where some members may run etcd.
+//! body.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! Converts between etcd's Raft messages and etcdd's frames. A frame is a version byte followed by
-//! a `raftpb.Message`. Each message type travels on one lane, which is an ordered channel to a
-//! peer.
+//! a `raftpb.Message`. Each message type travels on one lane.
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -1,9 +1,9 @@
 //! [`MixedTransport`], which chooses for each peer between etcd's protocol and etcdd's native one.
 //!
-//! In an etcdd-only cluster, all traffic uses the native transport. In a mixed cluster, where peers
-//! may run etcd, a task probes each peer (`probing.rs`) and records its *route*, which is the
-//! protocol to use for that peer (`routes.rs`). The routes determine which transport sends, and
-//! which incoming events reach the sink (`filter.rs`).
+//! In an etcdd-only cluster, all traffic uses the native transport. In a mixed cluster, a task
+//! probes each peer (`probing.rs`) and records its *route*, which is the protocol to use for that
+//! peer (`routes.rs`). The routes determine which transport sends, and which incoming events reach
+//! the sink (`filter.rs`).
 
 mod filter;
 mod probing;

@@ -1,7 +1,7 @@
 //! The HTTP endpoints of etcd's peer protocol: Raft streams, single posted messages (which etcd
-//! calls the pipeline), snapshots, leases and probes. They are only served in a *mixed cluster*,
-//! where some members may run etcd, and return 404 in an etcdd-only cluster. The exception is the
-//! status endpoint that etcdd adds, which reports whether the cluster is mixed.
+//! calls the pipeline), snapshots, leases and probes. They are only served in a mixed cluster, and
+//! return 404 in an etcdd-only cluster. The exception is the status endpoint that etcdd adds, which
+//! reports whether the cluster is mixed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -32,11 +32,12 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// file at once before it responds, so it needs longer than etcdd does.
 const PROGRESS_TIMEOUT: Duration = STALL_TIMEOUT.saturating_mul(2);
 
-/// How long the connection may take to accept one piece of a chunk. etcd closes a connection on
-/// which it has read nothing for half as long.
+/// How long the connection may take to accept one write. etcd closes a connection on which it has
+/// read nothing for half as long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The size of one piece. It is small, so that a slow network shows progress.
+/// The size of one write, which is part of a chunk. It is small, so that a slow network shows
+/// progress.
 const PIECE_BYTES: usize = 32 << 10;
 
 const INCOMPLETE: &str = "the snapshot could not be read to its end";

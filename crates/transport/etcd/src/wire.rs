@@ -1,6 +1,5 @@
 //! The HTTP paths and headers of etcd's peer protocol, and the JSON bodies that report a member's
-//! version and mixed-cluster status ([`MixedStatus`]). The *hello* headers are those that identify the
-//! sender of a request.
+//! version and [`MixedStatus`].
 
 use axum::http::HeaderMap;
 use axum::http::request::Builder;

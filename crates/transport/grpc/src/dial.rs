@@ -1,6 +1,5 @@
-//! Opens gRPC connections to a peer: one for each lane (an ordered channel of Raft messages), one
-//! shared by all RPCs, and one for each snapshot. Falls back to an HTTP/1.1 tunnel if a proxy
-//! blocks gRPC.
+//! Opens gRPC connections to a peer: one for each lane, one shared by all RPCs, and one for each
+//! snapshot. Falls back to an HTTP/1.1 tunnel if a proxy blocks gRPC.
 
 use std::error::Error as _;
 use std::future::{Ready, ready};

@@ -1,6 +1,5 @@
-//! The sending side of one lane, which is an ordered channel of Raft messages (frames) to a peer.
-//! The lane starts as a gRPC stream, moves to a raw connection opened with an HTTP/1.1 upgrade if
-//! the peer offers that, and reconnects after a failure.
+//! The sending side of one lane. The lane starts as a gRPC stream, moves to a raw connection opened
+//! with an HTTP/1.1 upgrade if the peer offers that, and reconnects after a failure.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -7,7 +7,6 @@
 //!   send_snapshot ────────────► a dedicated, rate-limited connection ► Peer/Snapshot
 //! ```
 //!
-//! Raft messages (*frames*) travel on three independent, ordered channels per peer, called *lanes*.
 //! This crate dials peers, but does not listen: the caller serves [`Grpc::router`] on the peer
 //! port, alongside its other HTTP endpoints. `proto/etcdd/peer/v1/peer.proto` defines the messages.
 //! There are three alternatives to a plain gRPC stream:

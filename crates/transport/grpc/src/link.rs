@@ -1,5 +1,5 @@
 //! Settings and helpers shared by all gRPC connections to a peer: keep-alives, size limits, the
-//! metadata that identifies a member (its *hello*), and detection of a peer that has exited.
+//! hello metadata, and detection of a peer that has exited.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -3,7 +3,7 @@
 //!
 //! Each member keeps a `ReverseFrames` call open on its RPC connection to every peer. The peer
 //! sends frames in the response stream, but only while its own outgoing connections fail. Each
-//! batch is labeled with its lane, which is one of three ordered channels of frames.
+//! batch is labeled with its lane.
 
 use std::sync::Arc;
 use std::task::Poll;

@@ -105,7 +105,7 @@ impl Peer for GrpcPeerService {
     }
 }
 
-/// The incoming stream of one lane (an ordered channel of frames) from one peer.
+/// The incoming stream of one lane from one peer.
 pub(crate) struct IncomingLane {
     peers: Arc<GrpcPeers>,
     from: NodeId,

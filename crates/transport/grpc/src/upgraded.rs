@@ -1,7 +1,6 @@
-//! Carries a lane (an ordered channel of Raft messages, or frames) without HTTP/2. The lane opens
-//! as a gRPC stream, and then moves to a raw connection opened with an HTTP/1.1 upgrade. On such a
-//! connection, the thread that queues a frame can write it to the socket directly, without waking
-//! another task.
+//! Carries a lane without HTTP/2. The lane opens as a gRPC stream, and then moves to a raw
+//! connection opened with an HTTP/1.1 upgrade. On such a connection, the thread that queues a frame
+//! can write it to the socket directly, without waking another task.
 //!
 //! ```text
 //!   sender                                                  receiver

@@ -1,6 +1,5 @@
-//! The generated protobuf types of the peer protocol, and its gRPC metadata: the caller's identity
-//! (its *hello*), the *lane* (ordered channel of Raft messages) that a stream carries, the offer of
-//! an HTTP/1.1 upgrade, and rejection reasons.
+//! The generated protobuf types of the peer protocol, and its gRPC metadata: the caller's hello,
+//! the lane that a stream carries, the offer of an HTTP/1.1 upgrade, and rejection reasons.
 
 use links::{HelloRejection, PeerHello, lane_name};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};

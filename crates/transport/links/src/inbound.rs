@@ -25,8 +25,7 @@ pub enum ConnectionSource {
     UnixSocket,
 }
 
-/// The connections available to each lane (an ordered channel of frames to a peer). The arrays are
-/// indexed by `Lane as usize`.
+/// The connections available to each lane. The arrays are indexed by `Lane as usize`.
 #[derive(Default)]
 pub(crate) struct LaneRoutes {
     /// When each lane's dialed connection was established, if it has one.

@@ -15,11 +15,8 @@
 //!
 //! # Terms
 //!
-//! - A *frame* is one encoded Raft message.
-//! - A *lane* is one of three independent, ordered channels of frames to a peer.
-//! - A *caller* is a member that connects to this one. It identifies itself with a [`PeerHello`].
-//! - The *sink* is the [`Sink`](transport::Sink), through which a transport delivers incoming
-//!   traffic and delivery results to the local member.
+//! The [`transport`] crate defines frames, lanes and the sink. A *caller* is a member that connects
+//! to this one. It identifies itself with a *hello* ([`PeerHello`]).
 //!
 //! # Invariants
 //!

@@ -27,7 +27,7 @@ pub struct Options {
     /// This member's peer URLs. It advertises them when it connects, for members that do not know
     /// it yet.
     pub urls: Vec<String>,
-    /// The size limit for a frame (one encoded message), whether sent or received.
+    /// The size limit for a frame, whether sent or received.
     pub frame_bytes_max: usize,
     /// How long a peer RPC waits for its response.
     pub call_timeout: Duration,

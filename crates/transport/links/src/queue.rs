@@ -1,5 +1,4 @@
-//! The send queue of one lane, which is an ordered channel of encoded Raft messages (frames) to a
-//! peer.
+//! The send queue of one lane.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

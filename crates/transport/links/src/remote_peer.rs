@@ -1,8 +1,7 @@
 //! The state of one peer: its send queues, its connection status, and the tasks that serve it.
 //!
-//! Raft messages (frames) travel to the peer on three independent, ordered channels, called
-//! *lanes*. A lane normally uses a *dialed* connection, which this member has opened. While dialing
-//! fails, it falls back to the *inbound link*, a connection that the peer has opened.
+//! A lane normally uses a *dialed* connection, which this member has opened. While dialing fails,
+//! it falls back to the *inbound link*, a connection that the peer has opened.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

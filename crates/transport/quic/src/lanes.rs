@@ -1,5 +1,4 @@
-//! Opens one unidirectional QUIC stream per lane, and writes to it. A lane is one of three
-//! independent, ordered channels of Raft messages (frames) to a peer.
+//! Opens one unidirectional QUIC stream per lane, and writes to it.
 
 use futures_util::StreamExt;
 use links::QueueReader;

@@ -7,7 +7,6 @@
 //!   open_tunnel ───────────────► a dedicated connection ─────► a stream ─► HTTP server
 //! ```
 //!
-//! Raft messages (*frames*) travel on three independent, ordered channels per peer, called *lanes*.
 //! The transport accepts connections on UDP sockets that the caller has bound. A *tunnel* is a
 //! connection that carries HTTP requests from a non-member, such as a member that has not joined
 //! yet. The transport passes each tunnel to the caller's HTTP server. The `wire` module defines the
@@ -27,8 +26,8 @@
 //!
 //! - Each lane has its own stream, and urgent lanes are sent first. A heartbeat never waits for
 //!   entries or for a snapshot, even if their packets are lost or the peer does not read them.
-//! - A member first sends a *hello*, a message that identifies it. Until the hello is accepted, a
-//!   client may only open one stream and send 64 KiB.
+//! - A member first sends its hello. Until the hello is accepted, a client may only open one stream
+//!   and send 64 KiB.
 //! - No data is sent before the handshake is complete, and TLS sessions are never resumed. So there
 //!   is no 0-RTT data, which an attacker could replay.
 //! - Flow-control windows bound a peer's unread data. The frame size limit bounds the additional

@@ -1,6 +1,5 @@
-//! The outgoing QUIC connection to one peer: connects, sends the *hello* that identifies this
-//! member, writes the Raft messages (frames) of all three *lanes* (ordered channels), and
-//! reconnects after a failure.
+//! The outgoing QUIC connection to one peer: connects, sends this member's hello, writes the frames
+//! of all three lanes, and reconnects after a failure.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Support for one-way connectivity: a member that cannot dial a peer sends its Raft messages
 //! (frames) over the connection that the peer has opened.
 //!
-//! For that, the accepting member also opens a stream for each lane (an ordered channel of frames).
-//! These streams stay idle as long as its own outgoing connection works.
+//! For that, the accepting member also opens a stream for each lane. These streams stay idle as
+//! long as its own outgoing connection works.
 
 use std::convert::Infallible;
 use std::sync::Arc;

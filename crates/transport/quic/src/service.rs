@@ -1,8 +1,7 @@
 //! The server side of the QUIC transport. It accepts connections, and receives Raft messages
 //! (frames), RPCs and snapshots from members, and HTTP tunnels from other clients.
 //!
-//! A member first identifies itself with a *hello* message. Its frames then arrive on one stream
-//! per *lane*, which is an ordered channel for one class of traffic.
+//! A member first sends its hello. Its frames then arrive on one stream per lane.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,9 +1,9 @@
 //! The wire format of the streams in a QUIC peer connection.
 //!
-//! The first byte of a stream is its kind. A unidirectional stream is a *lane*, an ordered channel
-//! of Raft messages (*frames*), and its first byte is the lane's number, starting at one. The first
-//! bidirectional stream of a connection is either a *hello*, which identifies a member, or an HTTP
-//! tunnel. Once its hello is accepted, a member opens further streams for RPCs and snapshots.
+//! The first byte of a stream is its kind. A unidirectional stream carries a lane, and its first
+//! byte is the lane's number, starting at one. The first bidirectional stream of a connection is
+//! either a hello or an HTTP tunnel. Once its hello is accepted, a member opens further streams for
+//! RPCs and snapshots.
 //!
 //! ```text
 //!   stream    after the kind byte                            response

@@ -1,7 +1,7 @@
 //! The `diff` command, which lists the keys that differ between two revisions, clusters or files.
 //!
 //! The global flags and `--from-*` select the old side, and `--to-*` selects the new side. Either
-//! side can be an *offline source*, such as a snapshot file or a stopped member's data directory.
+//! side can be an offline source.
 
 use go::format_size;
 use tools::inspect::{Cell, Diff, DiffOptions, KeyDiff, RevisionView, describe_object, escape};

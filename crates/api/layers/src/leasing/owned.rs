@@ -1,8 +1,8 @@
 //! The cache of the gRPC proxy's leasing layer: the records of the keys that the proxy owns.
 //!
-//! The proxy *acquires* (owns) a key by creating a *leasing key* for it in the cluster, attached to
-//! the lease of the proxy's session. Writers wait until that leasing key is deleted, so the cached
-//! record stays current. Records are served only if the lease has been renewed recently.
+//! The proxy acquires a key by creating its leasing key in the cluster, attached to the lease of
+//! the proxy's session. Writers wait until that leasing key is deleted, so the cached record stays
+//! current. Records are served only if the lease has been renewed recently.
 
 use std::collections::HashMap;
 use std::mem;

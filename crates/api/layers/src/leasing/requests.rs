@@ -1,7 +1,4 @@
 //! Builders for the requests that both key owners and writers send in the leasing protocol.
-//!
-//! In that protocol, a proxy may cache a key while it owns the key's *leasing key*, which is a
-//! second key under a reserved prefix. Writers must have the leasing key deleted before they write.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};

@@ -1,9 +1,7 @@
 //! The session of the gRPC proxy's leasing layer. It keeps a lease alive, and acquires and releases
 //! keys by creating and deleting their leasing keys under that lease.
 //!
-//! The *leasing key* of a key is a reserved prefix followed by that key. While it exists, writers
-//! wait, so its owner may serve the key from a cache. A writer requests a release by setting the
-//! leasing key to [`REVOKE`].
+//! A writer requests the release of a key by setting its leasing key to [`REVOKE`].
 //!
 //! A single loop both changes the leasing keys and handles their watch events, so the two cannot be
 //! reordered. Any failed call ends the session, because its effect on the cluster is unknown.

@@ -1,10 +1,9 @@
 //! The write path of the gRPC proxy's leasing layer.
 //!
-//! A proxy *owns* a key, and may cache it, while the key's *leasing key* (a reserved prefix
-//! followed by the key) exists. So a write runs in a transaction that succeeds only if none of its
-//! keys has a leasing key. The ranges that it checks are its *guard ranges*. If the transaction
-//! fails, the writer revokes the ownership, which requests that the owner delete the leasing key,
-//! and retries.
+//! A key's owner may cache it while its leasing key exists. So a write runs in a transaction that
+//! succeeds only if none of its keys has a leasing key. The ranges that it checks are its *guard
+//! ranges*. If the transaction fails, the writer revokes the ownership, which requests that the
+//! owner delete the leasing key, and retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

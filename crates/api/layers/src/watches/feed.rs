@@ -1,9 +1,7 @@
 //! Lets client watchers of the same key range share one upstream watcher.
 //!
-//! A *feed* is one upstream watcher together with a ring buffer of its recent events. The ring
-//! holds every event after a revision called its *floor*, so any client watcher of the same range
-//! that starts after the floor can join the feed. [`FeedTable`] finds a feed to join, or opens a
-//! new one.
+//! Any client watcher of the same range that starts after the floor of a feed's ring can join that
+//! feed. [`FeedTable`] finds a feed to join, or opens a new one.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

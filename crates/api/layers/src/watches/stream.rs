@@ -1,9 +1,8 @@
 //! One client's watch stream: executes its create, cancel and progress requests, and yields its
 //! responses.
 //!
-//! Events come from *feeds*, which are upstream watchers shared between clients. The stream
-//! alternates between executing requests and running a *round*, which delivers one feed's new
-//! events to the stream's watchers on that feed.
+//! The stream alternates between executing requests and running a delivery round
+//! (`subscriptions.rs`).
 //!
 //! To respond to a progress request, the stream reads the cluster's revision, and sets a *barrier*
 //! there: newer events are held back until all of its watchers have reached that revision.

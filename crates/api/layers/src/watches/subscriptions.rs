@@ -1,9 +1,8 @@
 //! The watchers of one client stream, grouped by the feed (shared upstream watcher) that serves
 //! them.
 //!
-//! Each feed buffers its recent events in a ring. Events are delivered in *rounds*: a round takes
-//! one update from one feed's ring, and queues it for each watcher of that feed. It pauses while
-//! the response queue is full.
+//! Events are delivered in *rounds*: a round takes one update from one feed's ring, and queues it
+//! for each watcher of that feed. It pauses while the response queue is full.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;

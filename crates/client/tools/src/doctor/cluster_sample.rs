@@ -30,8 +30,7 @@ pub struct ClusterSample {
     pub answered_by: MemberId,
     /// The leader in the highest term for which any member knows a leader.
     pub leader: Option<MemberId>,
-    /// Whether the metrics show that the cluster uses a journal, which is a shared log in
-    /// PostgreSQL that replaces Raft.
+    /// Whether the metrics show that the cluster uses a journal.
     pub has_journal: bool,
     /// How many voters are needed and available.
     pub quorum: QuorumStatus,

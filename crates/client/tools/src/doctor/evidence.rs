@@ -27,8 +27,7 @@ pub(super) struct Evidence {
     /// The command-line flags of the members that expose them.
     pub(super) flags: BTreeMap<MemberId, Flags>,
     pub(super) auth_enabled: Result<bool, QueryError>,
-    /// The etcd version that may still join, if this is a mixed cluster (one that accepts both etcd
-    /// and etcdd members).
+    /// The etcd version that may still join, if this is a mixed cluster.
     pub(super) joinable_etcd_version: Result<Option<String>, QueryError>,
     /// The features that `upgrade finish` would enable. Empty if that command would be refused.
     pub(super) pending_features: Result<Vec<String>, QueryError>,

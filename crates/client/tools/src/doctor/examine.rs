@@ -1,9 +1,6 @@
 //! Collects the evidence for `etcdctl doctor` from all members concurrently, and runs the rules.
 //!
-//! The members are sampled twice, one interval apart, so that the rules can compute rates. Two
-//! terms are specific to etcdd. A journal is a shared log in PostgreSQL that some clusters use
-//! instead of Raft. A timeline identifies a cluster's history since its last bootstrap, restore or
-//! forced start.
+//! The members are sampled twice, one interval apart, so that the rules can compute rates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

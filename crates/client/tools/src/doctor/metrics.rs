@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// Only members that use a journal (a shared log in PostgreSQL) export this metric.
+/// Only members that use a journal export this metric.
 const JOURNAL_HEALTHY: &str = "etcdd_journal_healthy";
 
 /// A member's metrics for plotting. Totals count from the start of its process.

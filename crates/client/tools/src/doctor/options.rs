@@ -33,7 +33,7 @@ impl Default for DoctorOptions {
     }
 }
 
-/// A summary of a backup target (the location where backups are stored) and its newest backup.
+/// A summary of a backup target and its newest backup.
 #[derive(Clone, Debug)]
 pub struct BackupTargetInfo {
     pub(super) target: String,
@@ -57,8 +57,7 @@ impl BackupTargetInfo {
         Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: Ok(None) }
     }
 
-    /// Sets the timeline of the newest backup. A timeline identifies a cluster's history since its
-    /// last bootstrap, restore or forced start.
+    /// Sets the timeline of the newest backup.
     #[must_use]
     pub fn with_timeline(self, timeline: &Timeline) -> Self {
         Self { timeline: timeline.clone(), ..self }

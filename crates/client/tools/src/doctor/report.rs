@@ -145,8 +145,7 @@ checks! {
     BackupOld "backup-old",
     /// The migration from etcd is not finished, so etcd members can still join the cluster.
     MigrationUnfinished "migration-unfinished",
-    /// The database of the journal (the shared log in PostgreSQL) is unreachable, full or
-    /// read-only, or has another fault.
+    /// The database of the journal is unreachable, full or read-only, or has another fault.
     JournalFault "journal-fault",
     /// A cluster that uses a journal has no leader, although no member reports a fault.
     NoLeader "no-leader",

@@ -38,8 +38,7 @@ pub(super) fn build_report(evidence: Evidence, options: &DoctorOptions) -> Docto
 }
 
 /// Builds the report for a cluster whose members cannot be listed. `scrapes` has the endpoints
-/// whose metrics show no leader, or a fault in the journal (the shared log in PostgreSQL that can
-/// replace Raft).
+/// whose metrics show no leader, or a fault in the journal.
 pub(super) fn report_without_members(
     scrapes: &[(String, ScrapedMetrics)],
     list_error: &str,

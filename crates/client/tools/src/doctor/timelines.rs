@@ -1,7 +1,6 @@
 //! Detects a split brain for `etcdctl doctor`, by collecting the members' timelines.
 //!
-//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start. A
-//! split brain exists if two members are on timelines that forked from the same cluster. Each
+//! A split brain exists if two members are on timelines that forked from the same cluster. Each
 //! timeline is then one "side" of the conflict.
 
 use std::collections::BTreeMap;

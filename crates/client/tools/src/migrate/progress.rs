@@ -135,8 +135,8 @@ impl MigrationProgress {
         self.next_replacement()
     }
 
-    /// Returns the instruction to replace the next member. A mixed cluster (one that accepts both
-    /// etcd and etcdd) may be migrating in either direction, so the instruction covers both.
+    /// Returns the instruction to replace the next member. A mixed cluster may be migrating in
+    /// either direction, so the instruction covers both.
     fn next_replacement(&self) -> String {
         // Replace the leader last, so that there is only one election.
         let next_member_running = |runs: fn(&MemberSoftware) -> bool| {

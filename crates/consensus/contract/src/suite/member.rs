@@ -1,9 +1,7 @@
 //! One simulated member for consensus tests: a consensus instance, a state machine, and a log on a
 //! disk that loses unsynced writes in a crash.
 //!
-//! The *engine* is the state machine's storage engine, which is flushed separately from the log. A
-//! [`Marker`] is Raft's snapshot metadata: a log position, and the configuration at that position.
-//! A [`WriteTicket`] is the sequence number of a log write.
+//! The state machine's storage engine is flushed separately from the log.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};

@@ -1,16 +1,4 @@
-//! Decides which call to the journal (the cluster's log in an external database) is due, and
-//! handles its response.
-//!
-//! The terms used here are:
-//!
-//! - *Head*: the journal's metadata record. A member *acquires* a term by updating it.
-//! - *Page*: the result of one read.
-//! - *Reign*: the journal's record of a term's leader and first index.
-//! - *Fenced*: a write was rejected because the journal's term or last index did not match.
-//! - *Probe*: a write that checks whether a page that suggests data loss was current.
-//! - *Feed*: the newest known leader's *claim* (its term and commit index), and the entries that it
-//!   has sent.
-//! - *Checkpoint*: a snapshot that is stored in the journal.
+//! Decides which call to the journal is due, and handles its response.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,5 +1,4 @@
-//! Tests that members stop when the journal (the log in the external database) has lost
-//! acknowledged entries.
+//! Tests that members stop when the journal has lost acknowledged entries.
 
 use consensus::Loss;
 use journal::{Journal, Memory, Mishap};

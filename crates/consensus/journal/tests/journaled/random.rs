@@ -1,5 +1,4 @@
-//! Tests consensus over a journal (a log in an external database) under random faults, none of
-//! which loses an acknowledged write.
+//! Tests consensus over a journal under random faults, none of which loses an acknowledged write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A simulated cluster for tests: members, their network, and their journal (the log in the
-//! external database). Messages and local disk writes take no time.
+//! A simulated cluster for tests: members, their network, and their journal. Messages and local
+//! disk writes take no time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Tests commands and linearizable reads under a single leader, with a journal (a log in an
-//! external database).
+//! Tests commands and linearizable reads under a single leader, with a journal.
 
 use std::time::Duration;
 

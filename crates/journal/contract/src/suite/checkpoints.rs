@@ -1,9 +1,4 @@
-//! Conformance tests of checkpoints and trimming, for any journal (a cluster's log in an external
-//! database).
-//!
-//! A checkpoint is a snapshot that is stored in chunks, called pieces. The head is the cluster's
-//! metadata record. `FENCE` is the leader's fencing token, and `FENCED` is the result of a write
-//! whose condition fails.
+//! Conformance tests of checkpoints and trimming, for any journal.
 
 use alloc::vec;
 use std::thread;

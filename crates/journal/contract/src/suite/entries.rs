@@ -1,9 +1,4 @@
-//! Conformance tests of appends and reads, for any journal (a cluster's log in an external
-//! database).
-//!
-//! The head is the cluster's metadata record, and its `beat` counts the leader's writes. `FENCE` is
-//! the leader's fencing token, and `FENCED` is the result of a write whose condition fails. A
-//! checkpoint is a snapshot that is stored in chunks, called pieces.
+//! Conformance tests of appends and reads, for any journal.
 
 use alloc::vec;
 use std::thread;

@@ -1,8 +1,4 @@
-//! Tests which writes to a journal (a cluster's log in an external database) survive a database
-//! failover.
-//!
-//! The head is the cluster's metadata record. `FENCE` is the leader's fencing token, and `FENCED`
-//! is the result of a write whose condition fails.
+//! Tests which writes to a journal survive a database failover.
 
 use units::Term;
 

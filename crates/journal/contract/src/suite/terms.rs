@@ -1,9 +1,5 @@
 //! Conformance tests of creating a cluster, acquiring a term (becoming its leader) and fencing, for
-//! any journal (a cluster's log in an external database).
-//!
-//! The head is the cluster's metadata record, and a reign records the leader and the first index of
-//! a term. `FENCE` is the leader's fencing token, and `FENCED` is the result of a write whose
-//! condition fails.
+//! any journal.
 
 use alloc::vec::Vec;
 use std::sync::Barrier;

@@ -1,8 +1,5 @@
 //! A model-based test: runs random sequences of log operations and crashes, and compares the log
 //! with a simple list of entries.
-//!
-//! A *marker* is a snapshot position. A trim drops the entries up to a marker, and an install
-//! replaces all entries with one.
 
 use alloc::boxed::Box;
 use alloc::vec;

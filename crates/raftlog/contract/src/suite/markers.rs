@@ -1,5 +1,4 @@
-//! Tests of trimming the head of a Raft log, and of installing a snapshot. Both operations take a
-//! *marker*: the position of the last entry that a snapshot includes.
+//! Tests of trimming the head of a Raft log, and of installing a snapshot.
 
 use units::{HardState, Index};
 

@@ -1,5 +1,4 @@
-//! Tests that the WAL repairs torn writes (writes that a crash interrupted), and reports other
-//! damage as corruption. A *group* is the set of records in one write and fsync.
+//! Tests that the WAL repairs torn writes, and reports other damage as corruption.
 
 use std::ops::Range;
 use std::path::PathBuf;

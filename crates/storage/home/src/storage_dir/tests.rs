@@ -1,5 +1,5 @@
-//! Tests for the marker file, which records the current content directory, for crash recovery, and
-//! for rejecting *foreign* directories, which do not belong to the component that opens them.
+//! Tests for the marker file, for crash recovery, and for rejecting *foreign* directories, which do
+//! not belong to the component that opens them.
 
 use tempfile::TempDir;
 

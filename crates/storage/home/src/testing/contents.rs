@@ -1,5 +1,5 @@
-//! Tests for replacing an engine's database while views (read snapshots) still use it, and fixtures
-//! for testing that an engine reports which file is damaged.
+//! Tests for replacing an engine's database while views still use it, and fixtures for testing that
+//! an engine reports which file is damaged.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Runs each member's [`TimelineMonitor`](lifecycle::timeline_monitor::TimelineMonitor) in the
 //! disaster recovery model. The monitor watches for a *successor*, a cluster that was forced or
-//! restored from the member's own, and may then *fence* the member: stop it for good. This module
-//! checks that exactly the right members are fenced.
+//! restored from the member's own, and may then fence the member. This module checks that exactly
+//! the right members are fenced.
 
 use std::collections::VecDeque;
 use std::time::Duration;

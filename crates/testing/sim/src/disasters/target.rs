@@ -1,6 +1,6 @@
-//! The backup target (a directory or a bucket) that all machines of the disaster recovery model
-//! share. This module saves and prunes backups by the rules of `recovery`, and checks those rules.
-//! One step counts as one second.
+//! The backup target that all machines of the disaster recovery model share. This module saves and
+//! prunes backups by the rules of `recovery`, and checks those rules. One step counts as one
+//! second.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Starts a member whose log is stored in a journal, an external database that replaces Raft. Such
-//! a member gets a new ID on each start, and reuses the disk of its predecessor.
+//! Starts a member whose log is stored in a journal. Such a member gets a new ID on each start, and
+//! reuses the disk of its predecessor.
 
 use std::mem;
 

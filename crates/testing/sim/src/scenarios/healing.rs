@@ -1,5 +1,4 @@
-//! Scenarios for *healing*, the last phase of a run: all faults end, and a liveness check requires
-//! the cluster to finish its outstanding work.
+//! Scenarios for the healing phase of a run (`world/healing.rs`).
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
-//! Scenarios for migration between an etcdd-only cluster and a mixed cluster, which etcd members
-//! can join. `etcdctl migrate reopen` makes a cluster mixed, and `etcdctl migrate finish` makes it
-//! etcdd-only again.
+//! Scenarios for migration between an etcdd-only cluster and a mixed cluster, in both directions.
 
 use std::time::Duration;
 

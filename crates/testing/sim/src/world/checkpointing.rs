@@ -1,6 +1,6 @@
-//! Simulates checkpoints for members whose log is in a journal (an external database). The leader
-//! stores a copy of its state there, so that old entries can be trimmed. This file executes the
-//! effects of the [`CheckpointScheduler`] state machine, as `host` does in production.
+//! Simulates checkpoints for members whose log is in a journal. The leader stores a copy of its
+//! state there, so that old entries can be trimmed. This file executes the effects of the
+//! [`CheckpointScheduler`] state machine, as `host` does in production.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The end of a run whose log is in a journal (an external database): an optional failover that
-//! loses acknowledged entries, and then a fault-free phase in which all members must converge.
+//! The end of a run whose log is in a journal: an optional failover that loses acknowledged
+//! entries, and then a fault-free phase in which all members must converge.
 //!
 //! After a loss, responses need not be linearizable, and the reference model knows only the first
 //! history. So clients stop before the loss, members write keys on their own, and

@@ -1,5 +1,5 @@
-//! Simulates members whose log is in a journal, an external database that replaces Raft: their
-//! startup, their journal calls, and the checks of their actions.
+//! Simulates members whose log is in a journal: their startup, their journal calls, and the checks
+//! of their actions.
 
 use consensus::{JournalEffect, JournalEvent, Loss};
 use journal::{Checkpoint, Journal, JournalResponse, Request, RequestTicket};

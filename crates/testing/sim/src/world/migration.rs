@@ -1,6 +1,5 @@
-//! Simulates migration between an etcdd-only cluster and a mixed cluster, which etcd members can
-//! join. The operator *reopens* a cluster to make it mixed, and *finishes* the migration to make it
-//! etcdd-only again.
+//! Simulates migration between an etcdd-only cluster and a mixed cluster. The operator *reopens* a
+//! cluster to make it mixed, and *finishes* the migration to make it etcdd-only again.
 //!
 //! etcd itself is not simulated. A scenario can have a member respond to peer RPCs as etcd would.
 

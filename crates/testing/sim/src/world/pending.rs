@@ -39,8 +39,7 @@ pub(super) struct PendingTasks {
 #[derive(Default)]
 pub(super) struct ReconcilerRecord {
     pub(super) has_led: bool,
-    /// The version of the registry (the autopilot's replicated state) when the last polling round
-    /// started.
+    /// The version of the registry when the last polling round started.
     pub(super) version: usize,
     /// The peer RPCs of that round that are in flight.
     pub(super) polls: BTreeMap<TaskId, NodeId>,

@@ -1,6 +1,6 @@
-//! Simulates the member list of a cluster whose log is in a journal (an external database). Each
-//! member adds itself after it starts, and the leader removes unresponsive ones. This file executes
-//! the effects of the [`MemberRegistration`] state machine, as `host` does in production.
+//! Simulates the member list of a cluster whose log is in a journal. Each member adds itself after
+//! it starts, and the leader removes unresponsive ones. This file executes the effects of the
+//! [`MemberRegistration`] state machine, as `host` does in production.
 
 use std::time::Duration;
 

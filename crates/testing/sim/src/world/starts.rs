@@ -217,7 +217,7 @@ impl World {
         })
     }
 
-    /// Probes the members. All of them report whether this is a mixed cluster, which etcd can join.
+    /// Probes the members. All of them report whether this is a mixed cluster.
     fn probe(&self, members: Vec<state::Member>) -> Vec<ProbedPeer> {
         let open = self.newest_state.as_ref().and_then(|state| state.mixed_version());
         let mut status = MixedStatus::default();

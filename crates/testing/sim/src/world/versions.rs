@@ -1,10 +1,9 @@
 //! Simulates members that run different releases, as during a rolling upgrade or a downgrade.
 //!
-//! A release has an etcd version and a *command level*, which stands for the replicated features
-//! that it supports. Some members start with an older release, and get a newer one at a later
-//! restart. The leader's `upkeep` raises the cluster's version and level. During a downgrade,
-//! members restart with the previous version. The model knows the result of each command at each
-//! level.
+//! A release has an etcd version and a command level. Some members start with an older release, and
+//! get a newer one at a later restart. The leader's `upkeep` raises the cluster's version and
+//! level. During a downgrade, members restart with the previous version. The model knows the result
+//! of each command at each level.
 
 use proto::etcdserverpb::{AuthDisableRequest, DowngradeVersionTestRequest};
 use state::{Command, CommonVersion, Level, Published, Version, downgrade_to};

@@ -10,7 +10,7 @@ const EVENTS: u64 = 2_000;
 /// consensus implementations.
 const LEADER_REMOVAL_SEEDS: [u64; 1] = [2_105];
 
-/// Situations that the runs with a journal (a log in an external database) must cover.
+/// Situations that the runs with a journal must cover.
 const JOURNAL_SITUATIONS: [&str; 7] = [
     "journal trimmed",
     "journal: write fenced",
@@ -21,7 +21,7 @@ const JOURNAL_SITUATIONS: [&str; 7] = [
     "snapshot installed",
 ];
 
-/// Situations that the runs with the autopilot (automatic membership management) must cover.
+/// Situations that the runs with the autopilot must cover.
 const AUTOPILOT_SITUATIONS: [&str; 20] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",

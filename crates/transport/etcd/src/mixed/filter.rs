@@ -1,8 +1,5 @@
 //! Filters the events of the native and etcd transports, so that the member only receives traffic
 //! from compatible peers, and only sees failures of the transport that currently serves a peer.
-//!
-//! The *native* transport uses etcdd's own protocol. A peer's *route* records which of the two
-//! transports serves it, according to the latest probe.
 
 use std::sync::{Arc, OnceLock, Weak};
 

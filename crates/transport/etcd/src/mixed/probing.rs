@@ -1,6 +1,5 @@
 //! Probes each peer of a mixed cluster periodically, to detect whether it runs etcd or etcdd. The
-//! result is the peer's *route*, which selects either the etcd transport or etcdd's own *native*
-//! transport.
+//! result is the peer's route.
 
 use std::sync::Arc;
 use std::time::Duration;

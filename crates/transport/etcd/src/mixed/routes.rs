@@ -1,5 +1,5 @@
-//! The routing table of a mixed cluster, where some members may run etcd. It records whether each
-//! peer is reached with etcd's protocol, with etcdd's native protocol, or not at all.
+//! The routing table of a mixed cluster. It records whether each peer is reached with etcd's
+//! protocol, with etcdd's native protocol, or not at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

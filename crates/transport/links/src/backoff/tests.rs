@@ -1,5 +1,4 @@
-//! Tests the reconnect backoff with a paused clock. A *lane* here is one of several concurrent
-//! connections to the same peer.
+//! Tests the reconnect backoff with a paused clock. Each lane has its own connection to the peer.
 
 use std::cell::Cell;
 use std::future::pending;

@@ -1,5 +1,4 @@
-//! Tests the size of the *first flight*: the data that a new connection sends before it receives an
-//! acknowledgement.
+//! Tests the size of a new connection's first flight.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Tests with clients that violate the protocol, are not members, or have the wrong certificate.
 //!
-//! The tests write the wire format by hand (see `src/wire.rs`). A *hello* is the first message of a
-//! member, and identifies it. A *lane* is a unidirectional stream of Raft messages (frames).
+//! The tests write the wire format by hand (see `src/wire.rs`).
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;

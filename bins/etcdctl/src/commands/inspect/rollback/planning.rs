@@ -2,8 +2,7 @@
 //! selected keys to their state in the source: an earlier revision, a backup or a snapshot.
 //!
 //! A backup or snapshot must share this cluster's history, unless `--other-history` is set. This is
-//! checked by comparing *timelines*. A timeline identifies one history of a cluster, and a restore
-//! or a forced start begins a new timeline that forks from the old one at some revision.
+//! checked by comparing timelines.
 
 use std::collections::BTreeSet;
 use std::path::Path;

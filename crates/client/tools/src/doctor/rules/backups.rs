@@ -1,9 +1,7 @@
 //! Rules of `etcdctl doctor` for backups: the members' scheduled backups, and the target passed to
 //! `--backup`.
 //!
-//! A target is the location where backups are stored. A chain is a full backup and the incremental
-//! backups that build on it. A timeline identifies a cluster's history since its last bootstrap,
-//! restore or forced start. A hold keeps the backups of an earlier history from expiring.
+//! The `backup` crate defines targets, chains and holds.
 
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;

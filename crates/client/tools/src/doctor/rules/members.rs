@@ -1,8 +1,6 @@
 //! Rules of `etcdctl doctor` for the Raft quorum and for the state of each member.
 //!
-//! Some clusters have features that etcd lacks. The autopilot (`--autopilot`) adds and removes
-//! members automatically. A journal is a shared log in PostgreSQL that replaces Raft, and so has no
-//! quorum. A read replica is a learner that serves clients.
+//! A cluster that uses a journal has no quorum.
 
 use super::format::{format_seconds, restart_command, status_command};
 use super::journal;

@@ -274,8 +274,8 @@ fn read_replicas_may_stay_learners_and_do_not_count_in_hash_majorities() {
     assert_eq!(findings_of(evidence), ["hashes-differ m3,m4,m5"]);
 }
 
-/// Builds evidence for `size` members that use a journal (a shared log in PostgreSQL), modified by
-/// `change`. Their fsync latencies would count as slow in a Raft cluster.
+/// Builds evidence for `size` members that use a journal, modified by `change`. Their fsync
+/// latencies would count as slow in a Raft cluster.
 fn journal_cluster(size: u64, change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
     let syncs = histogram("etcd_disk_wal_fsync_duration_seconds", 0, 10);
     let metrics_text = format!("{syncs}etcdd_journal_healthy 1\netcdd_disk_free_bytes 9e9");

@@ -1,8 +1,4 @@
 //! The doctor rule for a split brain, in which members are on different timelines.
-//!
-//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start
-//! (`--force-new-cluster`). A member is "fenced" if it is kept from starting because its cluster
-//! was restored or forced elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 

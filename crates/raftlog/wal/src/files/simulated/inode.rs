@@ -1,8 +1,7 @@
 //! The files and directories of the simulated disk. Each has durable content and unsynced changes,
 //! of which a crash keeps a random subset.
 //!
-//! A sector is *damaged* if the simulation has silently corrupted it. Its correct content is kept
-//! too, so that the damage can be detected and undone.
+//! A damaged sector also keeps its correct content, so that the damage can be detected and undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
