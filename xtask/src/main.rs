@@ -14,6 +14,7 @@ mod mutants;
 mod nemesis;
 mod packages;
 mod pgo;
+mod protos;
 mod sanitizer;
 mod scratch;
 mod selection;
@@ -30,7 +31,7 @@ struct Task {
     run: fn(&[String]) -> Result<(), String>,
 }
 
-const TASKS: [Task; 15] = [
+const TASKS: [Task; 16] = [
     Task {
         name: "advisories",
         summary: dependencies::SUMMARY,
@@ -47,6 +48,7 @@ const TASKS: [Task; 15] = [
     Task { name: "nemesis", summary: nemesis::SUMMARY, run: nemesis::run },
     Task { name: "packages", summary: packages::SUMMARY, run: packages::run },
     Task { name: "pgo", summary: pgo::SUMMARY, run: pgo::run },
+    Task { name: "protos", summary: protos::SUMMARY, run: protos::run },
     Task { name: "sim", summary: sim::SUMMARY, run: sim::run },
     Task { name: "test", summary: test::SUMMARY, run: test::run },
     Task { name: "tidy", summary: tidy::SUMMARY, run: tidy::run },

@@ -6,6 +6,7 @@
 mod circles;
 mod crate_roots;
 mod default_members;
+mod generated;
 mod layers;
 mod lexemes;
 mod links;
@@ -35,10 +36,11 @@ use crate::build::usage;
 pub(crate) const SUMMARY: &str = "check layers, circles, purity, sizes, words, links, manifests, \
     suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Violation>; 17] = [
+const CHECKS: [fn(&Workspace) -> Vec<Violation>; 18] = [
     circles::check,
     crate_roots::check,
     default_members::check,
+    generated::check,
     layers::check,
     links::check,
     manifests::check,
@@ -93,7 +95,7 @@ mod tests {
     fn workspace_is_read() -> Result<(), Box<dyn Error>> {
         let workspace = Workspace::load()?;
         let read = |path: &str| workspace.sources.iter().any(|source| source.path == path);
-        assert!(read("xtask/src/tidy/words.rs") && read("crates/etcd/proto/build.rs"));
+        assert!(read("xtask/src/tidy/words.rs") && read("crates/release/build.rs"));
         let mut packages = workspace.packages.iter();
         let consensus = packages.find(|package| package.dir == "crates/consensus/contract");
         let dependencies =

@@ -67,8 +67,8 @@ impl Workspace {
     }
 }
 
-/// Returns all files under `dir`, sorted by path. Hidden files, build output, npm packages and
-/// files larger than [`FILE_BYTES_MAX`] are skipped.
+/// Returns all files under `dir`, sorted by path. Hidden files, build output, generated code,
+/// npm packages and files larger than [`FILE_BYTES_MAX`] are skipped.
 fn files_below(dir: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     let mut found = Vec::new();
     let mut dirs = vec![dir.to_owned()];
@@ -76,8 +76,8 @@ fn files_below(dir: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
         for entry in dir.read_dir()? {
             let entry = entry?;
             let name = entry.file_name();
-            if name == "target" || name == "node_modules" || name.to_string_lossy().starts_with('.')
-            {
+            let is_skipped = ["generated", "node_modules", "target"].iter().any(|it| name == *it);
+            if is_skipped || name.to_string_lossy().starts_with('.') {
                 continue;
             }
             if entry.file_type()?.is_dir() {

@@ -4,7 +4,7 @@ use crate::Method;
 
 /// The descriptors of the messages and services that the JSON gateway uses: an encoded
 /// `google.protobuf.FileDescriptorSet`.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/descriptors.bin");
 
 /// Each path and the method that it calls. Some lease methods have a second path, because early
 /// etcd releases had them under `/v3/kv/`.

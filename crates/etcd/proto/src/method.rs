@@ -1,10 +1,10 @@
 //! Enums of all gRPC methods, with conversions from and to their HTTP paths.
 //!
-//! `build.rs` generates the enums and the tables of paths. [`Method`] has etcd's methods and those
-//! of etcdd's `Inspect` and `Repair` services. [`OwnMethod`] has the methods of etcdd's
+//! `cargo xtask protos` generates the enums and the tables of paths. [`Method`] has etcd's methods
+//! and those of etcdd's `Inspect` and `Repair` services. [`OwnMethod`] has the methods of etcdd's
 //! administrative services, which bypass client failover, rate limits and etcd's gRPC metrics.
 
-include!(concat!(env!("OUT_DIR"), "/methods.rs"));
+include!("../generated/methods.rs");
 
 macro_rules! with_paths {
     ($($methods:ident in $paths:ident),*) => {$(

@@ -7,11 +7,11 @@ use tonic::{Code, Status};
 use transport::Lane;
 use units::{ClusterId, NodeId};
 
-/// The code that `build.rs` generates from `proto/`.
+/// The code that `cargo xtask protos` generates from `proto/`.
 pub(crate) mod generated {
     #![expect(clippy::allow_attributes, reason = "generated")]
     #![expect(unreachable_pub, unused_qualifications, reason = "generated")]
-    include!(concat!(env!("OUT_DIR"), "/etcdd.peer.v1.rs"));
+    include!("../generated/etcdd.peer.v1.rs");
 }
 
 /// The protocol name of upgraded connections, used in the `Upgrade` header and in a peer's upgrade

@@ -1,13 +1,28 @@
-//! Generates Rust code from `proto/`. It does not need `protoc`.
+//! `cargo xtask protos`: generates the Rust code of the `.proto` files, without `protoc`.
+//!
+//! The code is committed, so that a user's build needs no protobuf compiler.
 
+use std::collections::BTreeMap;
 use std::error::Error;
+use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::{env, fs, mem};
+use std::{fs, io, mem};
 
 use prost_build::{Config, Service, ServiceGenerator};
 use protox::prost::Message;
 use protox::prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
+
+use crate::build::{recreate_dir, usage, workspace_root};
+
+pub(crate) const SUMMARY: &str = "generate the Rust code of the .proto files";
+
+/// Reads the `.proto` files in the first directory, and writes the code into the second.
+type Generator = fn(&Path, &Path) -> Result<(), Box<dyn Error>>;
+
+/// The crates that have a `proto` and a `generated` directory.
+const CRATES: [(&str, Generator); 2] =
+    [("crates/etcd/proto", generate_api), ("crates/transport/grpc", generate_peer_protocol)];
 
 const FILES: [&str; 21] = [
     "authpb/auth.proto",
@@ -77,12 +92,48 @@ const SECRET_MESSAGES: [&str; 9] = [
     ".etcdserverpb.InternalAuthenticateRequest",
 ];
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=proto");
-    let mut descriptors = protox::compile(FILES, ["proto"])?;
+pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
+    if !arguments.is_empty() {
+        usage("protos");
+    }
+    for (directory, generate) in CRATES {
+        let root = workspace_root().join(directory);
+        recreate_dir(&root.join("generated"))?;
+        generate(&root.join("proto"), &root.join("generated"))
+            .map_err(|error| format!("{directory}: {error}"))?;
+    }
+    Ok(())
+}
+
+/// Returns the directories of the crates whose committed code differs from freshly generated code.
+pub(crate) fn outdated_crates() -> Result<Vec<&'static str>, Box<dyn Error>> {
+    let mut outdated = Vec::new();
+    for (directory, generate) in CRATES {
+        let root = workspace_root().join(directory);
+        let fresh = tempfile::tempdir()?;
+        generate(&root.join("proto"), fresh.path())?;
+        if read_files(fresh.path())? != read_files(&root.join("generated"))? {
+            outdated.push(directory);
+        }
+    }
+    Ok(outdated)
+}
+
+fn read_files(directory: &Path) -> io::Result<BTreeMap<OsString, Vec<u8>>> {
+    let read = |entry: fs::DirEntry| Ok((entry.file_name(), fs::read(entry.path())?));
+    directory.read_dir()?.map(|entry| read(entry?)).collect()
+}
+
+fn generate_peer_protocol(sources: &Path, output: &Path) -> Result<(), Box<dyn Error>> {
+    let descriptors = protox::compile(["etcdd/peer/v1/peer.proto"], [sources])?;
+    Ok(tonic_builder().out_dir(output).bytes(".").compile_fds(descriptors)?)
+}
+
+fn generate_api(sources: &Path, output: &Path) -> Result<(), Box<dyn Error>> {
+    let mut descriptors = protox::compile(FILES, [sources])?;
     // Google's types are used only by protobuf options, which the generated code omits.
     descriptors.file.retain(|file| !file.package().starts_with("google."));
-    write_descriptors(&descriptors)?;
+    write_descriptors(&descriptors, output)?;
     for message in descriptors.file.iter_mut().flat_map(|file| &mut file.message_type) {
         for field in &mut message.field {
             // Without this, the snake case conversion produces `client_ur_ls`. Field names are not
@@ -91,12 +142,13 @@ fn main() -> Result<(), Box<dyn Error>> {
             field.name = Some(name);
         }
     }
-    write_methods(&descriptors)?;
+    write_methods(&descriptors, output)?;
     let mut config = Config::new();
     for package in EXTENSIBLE_PACKAGES {
         config.type_attribute(format!(".{package}"), "#[non_exhaustive]");
     }
     config
+        .out_dir(output)
         .btree_map(["."])
         .bytes(["."])
         .skip_debug(SECRET_MESSAGES)
@@ -109,7 +161,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Writes enums of all RPC methods, so that the compiler can check that a server handles each one.
-fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
+fn write_methods(descriptors: &FileDescriptorSet, output: &Path) -> Result<(), Box<dyn Error>> {
     let (extensible_files, stable_files): (Vec<_>, Vec<_>) =
         descriptors.file.iter().partition(|file| EXTENSIBLE_PACKAGES.contains(&file.package()));
     let text = format!(
@@ -118,7 +170,7 @@ fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> 
         method_enum_source("Method", "PATHS", &stable_files)?,
         method_enum_source("OwnMethod", "OWN_PATHS", &extensible_files)?
     );
-    Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("methods.rs"), text)?)
+    Ok(fs::write(output.join("methods.rs"), text)?)
 }
 
 /// Returns the source code of an enum of the methods in `files`, and of a table of their paths.
@@ -152,7 +204,7 @@ fn method_enum_source(
 
 /// Writes the descriptors for JSON conversion, with the original field names from the `.proto`
 /// files.
-fn write_descriptors(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
+fn write_descriptors(descriptors: &FileDescriptorSet, output: &Path) -> Result<(), Box<dyn Error>> {
     let mut file = descriptors.file.clone();
     file.retain(|file| JSON_FILES.contains(&file.name()));
     for file in &mut file {
@@ -160,29 +212,26 @@ fn write_descriptors(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Erro
         // The other files only declare options.
         file.dependency.retain(|name| JSON_FILES.contains(&name.as_str()));
     }
-    let path = Path::new(&env::var("OUT_DIR")?).join("descriptors.bin");
+    let path = output.join("descriptors.bin");
     Ok(fs::write(path, FileDescriptorSet { file }.encode_to_vec())?)
 }
 
-/// Generates gRPC clients and servers, each only if its Cargo feature is enabled.
+/// Generates gRPC clients and servers, each behind its Cargo feature.
 struct ServiceCodegen;
 
 impl ServiceGenerator for ServiceCodegen {
     fn generate(&mut self, mut service: Service, buffer: &mut String) {
-        if env::var_os("CARGO_FEATURE_CLIENT").is_some() {
-            let service = Service { methods: service.methods.clone(), ..service.clone() };
-            tonic_builder().build_server(false).service_generator().generate(service, buffer);
-        }
-        if env::var_os("CARGO_FEATURE_SERVER").is_some() {
-            for method in &mut service.methods {
-                let service_and_method = (service.proto_name.as_str(), method.proto_name.as_str());
-                if SPLICED_METHODS.contains(&service_and_method) {
-                    let type_name = mem::take(&mut method.output_type);
-                    method.output_type = format!("crate::spliced::{type_name}");
-                }
+        let client = tonic_builder().client_mod_attribute(".", r#"#[cfg(feature = "client")]"#);
+        client.build_server(false).service_generator().generate(service.clone(), buffer);
+        for method in &mut service.methods {
+            let service_and_method = (service.proto_name.as_str(), method.proto_name.as_str());
+            if SPLICED_METHODS.contains(&service_and_method) {
+                let type_name = mem::take(&mut method.output_type);
+                method.output_type = format!("crate::spliced::{type_name}");
             }
-            tonic_builder().build_client(false).service_generator().generate(service, buffer);
         }
+        let server = tonic_builder().server_mod_attribute(".", r#"#[cfg(feature = "server")]"#);
+        server.build_client(false).service_generator().generate(service, buffer);
     }
 }
 
