@@ -14,7 +14,7 @@ fn check_has_key(member: &Member, key: &str) {
 }
 
 #[test]
-fn etcd_and_etcdd_bootstrap_an_open_cluster_in_any_order() {
+fn etcd_and_etcdd_bootstrap_a_mixed_cluster_in_any_order() {
     let etcd = Server::at(Tools::installed().etcd("3.6"));
     // The members that run etcd, and those that start first.
     for (etcd_members, first) in

@@ -61,7 +61,7 @@ fn v2_keys_survive_the_migration() {
 }
 
 #[test]
-fn an_open_cluster_refuses_what_etcd_cannot_apply() {
+fn a_mixed_cluster_refuses_what_etcd_cannot_apply() {
     let (mut cluster, _) = start_etcd("3.5.1", 2, &[]);
     cluster.members[1].add_flag("--enable-v2".to_owned());
     cluster.members[1].restart_as(Server::under_test());

@@ -76,7 +76,7 @@ const CI_BLACKBOX: &[&str] =
     &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_5"];
 
 /// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
-const NOT_IN_CI: &[&str] = &["a_journal", "an_open_cluster", "equal_states"];
+const NOT_IN_CI: &[&str] = &["a_journal", "a_mixed_cluster", "equal_states"];
 
 /// Conformance tests that need a server with planted bugs.
 const PLANTED: &[&str] = &["a_planted_bug"];

@@ -7,8 +7,8 @@ use super::{Violation, source::Source, workspace::Workspace};
 /// The token sequences that test the cluster mode.
 const MODE_CHECKS: [&[&str]; 5] = [
     &[".", "has_journal", "("],
-    &[".", "open_version", "("],
-    &["Published", "::", "open_version"],
+    &[".", "mixed_version", "("],
+    &["Published", "::", "mixed_version"],
     &["journal", ".", "is_some"],
     &["journal", ".", "is_none"],
 ];
@@ -21,7 +21,7 @@ const CHECKED_DIRS: [&str; 3] = ["crates/core/", "crates/machine/", "crates/serv
 const ALLOWED_FILES: &[(&str, &str)] = &[
     ("crates/core/lifecycle/src/facts.rs", "gives the life cycle its events"),
     ("crates/core/node/src/policy.rs", "chooses the node's policy"),
-    ("crates/core/upkeep/src/migration.rs", "opens and closes clusters"),
+    ("crates/core/upkeep/src/migration.rs", "starts and finishes migrations"),
     ("crates/core/upkeep/src/policy.rs", "chooses the upkeep's policy"),
     ("crates/machine/etcd/src/upkeep_filter.rs", "reports changes of the answer"),
     ("crates/machine/replica/src/member.rs", "refuses a journal"),
@@ -30,7 +30,7 @@ const ALLOWED_FILES: &[(&str, &str)] = &[
     ("crates/server/datadir/src/etcd/to_etcd.rs", "converts a directory for etcd"),
     ("crates/server/datadir/src/etcd/snap.rs", "writes the version into etcd's files"),
     ("crates/server/host/src/handle.rs", "offers the question to programs"),
-    ("crates/server/host/src/log_lines.rs", "logs openings"),
+    ("crates/server/host/src/log_lines.rs", "logs changes of the mode"),
     ("crates/server/host/src/policy.rs", "chooses the host's policies"),
     ("crates/server/host/src/start.rs", "checks that the parts fit each other"),
     ("crates/server/member/src/context.rs", "reads the flags"),

@@ -92,7 +92,7 @@ async fn catch_up(
 ) -> Result<Option<Error>, CliFailure> {
     let client = client.with_timeout(Some(settings.command_timeout.min(READ_TIMEOUT_MAX)));
     let Err(error) = read_linearizably(&client).await else { return Ok(None) };
-    // An etcd learner, or any member during a CORRUPT alarm, rejects the read whatever its state.
+    // An etcd learner, or any member during a CORRUPT alarm, rejects the read in any state.
     if matches!(error, Error::Refused { code, .. } if code != Code::Unavailable) {
         return Ok(Some(error));
     }

@@ -32,7 +32,7 @@ pub struct RestOfRange {
     /// The total length of all chunks.
     pub bytes: usize,
     /// The chunks, which contain encoded fields of a `RangeResponse`.
-    pub pieces: Messages<Data>,
+    pub chunks: Messages<Data>,
 }
 
 /// A chunk of a watch response, or a whole response. Concatenating the encoded chunks of a response
@@ -58,7 +58,7 @@ impl SplicedRange {
     /// bytes.
     #[must_use]
     pub fn partial(first: spliced::RangeResponse, bytes: usize, chunks: Messages<Data>) -> Self {
-        Self { first, rest: Some(Box::new(RestOfRange { bytes, pieces: chunks })) }
+        Self { first, rest: Some(Box::new(RestOfRange { bytes, chunks })) }
     }
 
     /// Reads the remainder, and decodes the whole response.
@@ -70,7 +70,7 @@ impl SplicedRange {
         let mut bytes = BytesMut::from(Bytes::from(self.first.encode_to_vec()));
         if let Some(mut rest) = self.rest {
             bytes.reserve(rest.bytes);
-            while let Some(chunk) = rest.pieces.try_next().await? {
+            while let Some(chunk) = rest.chunks.try_next().await? {
                 bytes.put(chunk);
             }
         }

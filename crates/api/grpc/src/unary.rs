@@ -176,7 +176,7 @@ impl HttpBody for GrpcBody {
             if first.has_remaining() {
                 return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
             }
-            let result = match ready!(rest.pieces.as_mut().poll_next(context)) {
+            let result = match ready!(rest.chunks.as_mut().poll_next(context)) {
                 Some(Ok(chunk)) => {
                     *first = chunk;
                     return Poll::Ready(Some(Ok(Frame::data(first.take_front(SLICE_BYTES)))));
@@ -356,7 +356,7 @@ pub(crate) fn range_response(range: RangeResponse) -> Result<Response<GrpcBody>,
         return response(&range);
     }
     let buffer = buffer_with_prefix(bytes, HEADER_BYTES)?;
-    Ok(grpc_response(BodyState::Message(range.into_pieces(buffer).into())))
+    Ok(grpc_response(BodyState::Message(range.into_chunks(buffer).into())))
 }
 
 /// Like [`range_response`], for a range that may have been read only partially so far.
@@ -368,7 +368,7 @@ pub(crate) fn spliced_range(spliced: SplicedRange) -> Result<Response<GrpcBody>,
     let SplicedRange { first, rest, .. } = spliced;
     let Some(rest) = rest else { return range_response(first) };
     let buffer = buffer_with_prefix(first.encoded_len() + rest.bytes, HEADER_BYTES)?;
-    let first = first.into_pieces(buffer).into();
+    let first = first.into_chunks(buffer).into();
     Ok(grpc_response(BodyState::PartialResponse(Box::new(PartialResponse {
         first,
         rest,

@@ -98,14 +98,14 @@ pub struct BootstrapCheck {
 }
 
 impl BootstrapCheck {
-    /// Creates the check for a member that [`Run`](crate::Effect::Run) has started. `ignores_peers`
-    /// is whether the member starts without trusting its peers.
+    /// Creates the check for a member that [`Run`](crate::Effect::Run) has started.
+    /// `distrusts_peers` is whether the member starts without trusting its peers.
     ///
     /// Returns `None` with `--consensus=journal`. Such a member keeps its log in the journal, so it
     /// has no votes or acknowledged entries to lose with its own disk.
     #[must_use]
-    pub fn new(flags: StartFlags, ignores_peers: bool) -> Option<Self> {
-        let peers_to_query = ignores_peers.then(BTreeMap::new);
+    pub fn new(flags: StartFlags, distrusts_peers: bool) -> Option<Self> {
+        let peers_to_query = distrusts_peers.then(BTreeMap::new);
         let queued_effects = VecDeque::new();
         (!flags.has_journal).then_some(Self {
             flags,

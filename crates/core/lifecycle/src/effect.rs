@@ -40,12 +40,9 @@ pub enum Effect {
     QueryPeers {
         /// The URLs whose timeline reports are needed.
         timelines: Vec<String>,
-        /// The URLs to check as for [`FindOlderPeer`](Self::FindOlderPeer).
+        /// The URLs at which to look for an [older peer](Event::OlderPeerFound).
         releases: Vec<String>,
     },
-    /// Look at these URLs for a peer that lists this member and is known to run an etcdd release
-    /// before the previous one. Report [`Event::OlderPeerFound`] if there is one.
-    FindOlderPeer(Vec<String>),
     /// Ask all known machines whether they have a quorum, and report [`Event::QuorumChecked`].
     CheckQuorumLost,
     /// Read how far the stored data reaches (its revision and the end of its log), and the term of
@@ -101,6 +98,9 @@ pub enum Effect {
     /// belongs to a different cluster than the given one counts as absent. If no cluster ID is
     /// given, a peer counts as absent if its cluster contains none of these members.
     Probe(Vec<Member>, Option<ClusterId>, PeerPatience),
+    /// Like [`Probe`](Self::Probe), but report [`Event::OlderPeerFound`] if that applies to one of
+    /// the members. Ask both questions at once, so that a member that is down causes one timeout.
+    ProbeReleases(Vec<Member>, Option<ClusterId>, PeerPatience),
 
     // 4, with the autopilot.
     /// Read the member and cluster IDs from the log, close it again, and report
@@ -172,7 +172,7 @@ pub enum Effect {
 
     // After a refusal or a failure.
     /// Write this repair marker, with the failure's error message.
-    WriteMarker(RepairMarker),
+    WriteRepairMarker(RepairMarker),
     /// Shut the member down. No event follows.
     Exit {
         /// Why the member refuses to start; `None` if the cause in [`Event::Failed`] is the reason.
@@ -221,7 +221,7 @@ pub struct RunOptions {
     /// Whether the member restarts from existing data.
     pub is_restarted: bool,
     /// Whether the node must ignore its peers until [`crate::bootstrap_check`] trusts them.
-    pub ignores_peers: bool,
+    pub distrusts_peers: bool,
     /// Whether the member first removes all other members, and starts a new timeline.
     pub forces_cluster: bool,
 }

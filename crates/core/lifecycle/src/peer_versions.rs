@@ -154,7 +154,7 @@ impl ProbedPeer {
     }
 
     /// Returns the cluster version, if the peer reports one and the cluster is mixed.
-    fn mixed_version(&self) -> Option<[u16; 3]> {
+    fn mixed_cluster_version(&self) -> Option<[u16; 3]> {
         match self.outcome {
             ProbeOutcome::Runs(PeerProgram::Etcd(_), version) => {
                 version.filter(|reported| *reported > UNDECIDED_VERSION)
@@ -200,8 +200,8 @@ pub(crate) fn decide_bootstrap(peers: &[ProbedPeer]) -> Result<Option<Version>, 
     check_supported(peers)?;
     // The cluster version will be the lowest version of its members.
     let version_of = |peer: &ProbedPeer| match peer.software()? {
-        PeerProgram::Etcd(release) => peer.mixed_version().or(Some(release)),
-        _ => peer.mixed_version(),
+        PeerProgram::Etcd(release) => peer.mixed_cluster_version().or(Some(release)),
+        _ => peer.mixed_cluster_version(),
     };
     let lowest = peers.iter().filter_map(version_of).min();
     Ok(lowest.map(|[major, minor, _]| Version { major, minor, patch: 0 }))
@@ -217,7 +217,7 @@ pub(crate) fn decide_join(peers: &[ProbedPeer]) -> Result<Option<Version>, Incom
         return Ok(None);
     };
     check_supported(peers)?;
-    match peers.iter().filter_map(ProbedPeer::mixed_version).max() {
+    match peers.iter().filter_map(ProbedPeer::mixed_cluster_version).max() {
         Some([major, minor, _]) => Ok(Some(Version { major, minor, patch: 0 })),
         None => Err(IncompatiblePeer::NoClusterVersion { mixed_peer: mixed_peer.to_string() }),
     }
@@ -328,7 +328,7 @@ fn check_supported(peers: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
         }
     }
     // Take the highest cluster version, because a lagging member reports an older one.
-    let versions = peers.iter().filter_map(|peer| Some((peer.mixed_version()?, peer)));
+    let versions = peers.iter().filter_map(|peer| Some((peer.mixed_cluster_version()?, peer)));
     match versions.max_by_key(|(version, _)| *version) {
         Some((version @ [major, minor, _], peer)) if !is_supported(version) => {
             Err(IncompatiblePeer::UnsupportedClusterVersion {

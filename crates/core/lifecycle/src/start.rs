@@ -27,11 +27,11 @@
 //! | an engine and a log | | restarts, and ignores the `--initial-*` flags |
 //! | an engine with data or a high-water mark, but no log | | refuses to start |
 //! | a log that ends before that mark | `--auto-repair` | is repaired; otherwise refuses to start |
-//! | the marker `forked` | | refuses to start, except with `--force-new-cluster` |
-//! | a log, and no engine or the marker `outdated` | `--auto-repair` | is repaired |
+//! | the marker `Forked` | | refuses to start, except with `--force-new-cluster` |
+//! | a log, and no engine or the marker `Outdated` | `--auto-repair` | is repaired |
 //! | | without it | refuses to start; `--force-new-cluster` overrides the marker |
-//! | the marker `damaged` | `--auto-repair` | is repaired; without the flag it restarts |
-//! | the marker `left-open` | | is repaired |
+//! | the marker `Damaged` | `--auto-repair` | is repaired; without the flag it restarts |
+//! | the marker `PeersAreEtcddOnly` | | is repaired |
 //! | no data from a journal | a journal, `new` | creates the cluster if needed, and registers |
 //! | anything else | a journal | registers if the journal has its cluster; otherwise refuses |
 //!
@@ -40,8 +40,8 @@
 //!
 //! A storage implementation rejects a directory that a different implementation has written, and a
 //! member with a journal rejects an etcd data directory. With `--autopilot`, the table in
-//! [`discovery`](crate::discovery) replaces `new` and `existing`, and is applied before each repair.
-//! A member that was restored alone first asks its [source cluster](crate::source_cluster).
+//! [`discovery`](crate::discovery) replaces `new` and `existing`, and is applied before each
+//! repair. A member that was restored alone first asks its [source cluster](crate::source_cluster).
 
 mod autopilot;
 mod conversion;
@@ -60,9 +60,8 @@ use core::time::Duration;
 use raftlog::Identity;
 use state::{Member, Version};
 use tracing::warn;
-use units::{Index, NodeId, injected_bug};
+use units::{ClusterId, Index, NodeId, injected_bug};
 
-use self::journal::JournalSearch;
 use crate::discovery::DataDirState;
 use crate::effect::{
     Effect, Event, ExitAction, PeerPatience, RunOptions, SetAsideReason, StartRecord, StartRefusal,
@@ -133,6 +132,17 @@ enum StartStage {
     /// the transport has already seen one.
     CheckingReleases(Option<(NodeId, [u16; 3])>),
     Exiting,
+}
+
+/// The progress of looking up the cluster in a journal.
+#[derive(Debug, Default)]
+struct JournalSearch {
+    /// Once the local copy is open: its cluster ID, and whether it has any state.
+    local_copy: Option<(Option<ClusterId>, bool)>,
+    /// The cluster ID that the journal has returned.
+    journal_cluster: Option<ClusterId>,
+    create_attempts: u64,
+    failures: u64,
 }
 
 impl Lifecycle {
@@ -374,9 +384,9 @@ impl Lifecycle {
         // member can have the same bootstrap entries, but has received them from a leader, so its
         // term is higher. That member must not ignore its peers: its log may be too short to list
         // the peers to query.
-        let ignores_peers = log.is_bootstrap_only()
+        let distrusts_peers = log.is_bootstrap_only()
             && (log.hard_state.term == log.last.term || self.has_bootstrapped());
-        self.restart(ignores_peers)
+        self.restart(distrusts_peers)
     }
 
     // 4. Without data: find the cluster. `autopilot.rs` has the variant for `--autopilot`.
@@ -395,7 +405,6 @@ impl Lifecycle {
         let Identity { node, cluster } = initial.identity;
         // If this marker exists without a log, a crash has interrupted `prepare_repair`.
         let is_outdated = matches!(self.contents.repair_marker, Some((RepairMarker::Outdated, _)));
-        let probe = Effect::Probe(initial.peers(), Some(cluster), PeerPatience::Brief);
         match membership {
             Some(membership) if self.flags.joins_existing => {
                 Ok(vec![Effect::MatchMembers(membership)])
@@ -420,8 +429,10 @@ impl Lifecycle {
             }
             // A missing response is normal here, because the other bootstrap members may not be
             // running yet.
-            None => Ok(vec![probe]),
-            Some(_) => Ok(vec![find_older_peer(&initial.peers()), probe]),
+            None => Ok(vec![Effect::Probe(initial.peers(), Some(cluster), PeerPatience::Brief)]),
+            Some(_) => {
+                Ok(vec![Effect::ProbeReleases(initial.peers(), Some(cluster), PeerPatience::Brief)])
+            }
         }
     }
 
@@ -453,11 +464,11 @@ impl Lifecycle {
                 let initial = InitialCluster { identity, members: membership.members };
                 let peers = initial.peers();
                 self.stage = StartStage::Joining(initial);
-                let check = find_older_peer(&peers);
-                Ok(vec![
-                    check,
-                    Effect::Probe(peers, Some(identity.cluster), PeerPatience::Extended),
-                ])
+                Ok(vec![Effect::ProbeReleases(
+                    peers,
+                    Some(identity.cluster),
+                    PeerPatience::Extended,
+                )])
             }
         }
     }
@@ -505,9 +516,9 @@ impl Lifecycle {
             effects.push(Effect::Bootstrap(initial.members.clone()));
         }
         self.needs_corruption_check = false;
-        let ignores_peers = !self.flags.joins_existing && !self.flags.has_volatile_log;
+        let distrusts_peers = !self.flags.joins_existing && !self.flags.has_volatile_log;
         let peers = initial.peers();
-        effects.push(Effect::Run(RunOptions { peers, ignores_peers, ..RunOptions::default() }));
+        effects.push(Effect::Run(RunOptions { peers, distrusts_peers, ..RunOptions::default() }));
         effects
     }
 
@@ -600,11 +611,6 @@ impl Lifecycle {
         }
         Ok(Vec::new())
     }
-}
-
-/// Returns the effect that looks for a peer of an older release among `members`.
-fn find_older_peer(members: &[Member]) -> Effect {
-    Effect::FindOlderPeer(members.iter().flat_map(|member| member.peer_urls.clone()).collect())
 }
 
 fn exit(refusal: Option<StartRefusal>, next: ExitAction) -> Effect {

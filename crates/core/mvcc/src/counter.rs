@@ -16,8 +16,8 @@ use crate::reader::Reader;
 
 /// Counts an interval with the help of a scan that reads its first keys in order.
 ///
-/// The scan reports each key to [`add_key`](Self::add_key). The reported keys do not have to be scanned
-/// again when the interval's first block is counted.
+/// The scan reports each key to [`add_key`](Self::add_key). The reported keys do not have to be
+/// scanned again when the interval's first block is counted.
 pub struct Counter<'a> {
     /// The block after the one that contains the interval's start.
     second_block: KeyBlock<'a>,

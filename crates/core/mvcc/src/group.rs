@@ -70,7 +70,7 @@ pub struct Group {
     /// The memory used by the current command since its last written chunk.
     command_bytes: usize,
     /// Whether a command is being written in chunks. That command is the last one of the group.
-    has_pieces: bool,
+    has_chunks: bool,
     /// A summary of the chunked command's changes, whose events are dropped.
     large_revision: Option<LargeRevision>,
     pub(crate) operations: Operations,
@@ -114,19 +114,19 @@ impl Group {
             change_count: 0,
             finished_bytes: 0,
             command_bytes: 0,
-            has_pieces: false,
+            has_chunks: false,
             large_revision: None,
             operations: Operations::default(),
         }
     }
 
-    /// Resumes a command that was interrupted between two [chunks](Self::write_piece). `snapshot`
+    /// Resumes a command that was interrupted between two [chunks](Self::write_chunk). `snapshot`
     /// must include the last written chunk. `changes` is the value that [`changes`](Self::changes)
     /// returned when that chunk was written.
     #[must_use]
     pub fn resume(snapshot: &Snapshot, changes: u32) -> Self {
         let mut group =
-            Self { change_count: changes, has_pieces: true, ..Self::new(snapshot, Heads::new()) };
+            Self { change_count: changes, has_chunks: true, ..Self::new(snapshot, Heads::new()) };
         // If the command has made changes, the engine already holds its new revision. Step back to
         // the revision before the command.
         group.store.revision.0 -= i64::from(changes > 0);
@@ -147,15 +147,15 @@ impl Group {
 
     /// Returns whether a chunk of the current command has been written.
     #[must_use]
-    pub fn has_pieces(&self) -> bool {
-        self.has_pieces
+    pub fn has_chunks(&self) -> bool {
+        self.has_chunks
     }
 
     /// Returns whether the group must be finished before the next command: its commands use at
     /// least `bytes_max` of memory, or the last one was written in chunks.
     #[must_use]
     pub fn is_full(&self, bytes_max: usize) -> bool {
-        self.has_pieces || self.finished_bytes >= bytes_max
+        self.has_chunks || self.finished_bytes >= bytes_max
     }
 
     /// If the last command was written in chunks, returns its revision and key range.
@@ -332,7 +332,7 @@ impl Group {
     /// # Errors
     ///
     /// Fails if the engine reports a fault.
-    pub fn write_piece(&mut self, engine: &dyn Backend) -> Result<(), Fault> {
+    pub fn write_chunk(&mut self, engine: &dyn Backend) -> Result<(), Fault> {
         self.drop_events();
         // The chunk stores the command's new revision, but in memory the revision advances only
         // when the command ends.
@@ -342,7 +342,7 @@ impl Group {
         self.written_store = Arc::new(self.store.clone());
         self.store.revision = previous_revision;
         self.command_bytes = 0;
-        self.has_pieces = true;
+        self.has_chunks = true;
         engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
         // The rest of the command needs a view that includes this chunk. Most of what it scans is
         // about to be deleted, so bypass the engine's cache.
@@ -353,14 +353,14 @@ impl Group {
     /// Ends the current command. Returns its changes, or `None` if it changed nothing or was
     /// written in chunks.
     pub fn end(&mut self) -> Option<Arc<Changes>> {
-        if self.has_pieces {
+        if self.has_chunks {
             self.drop_events();
         }
         let revision = self.newest();
         // If the command changed anything, this advances the store to its new revision.
         self.store.revision = revision;
         assert!(
-            self.has_pieces || self.events.len() == self.change_count as usize,
+            self.has_chunks || self.events.len() == self.change_count as usize,
             "each change must have one event, but there are {} changes and {} events",
             self.change_count,
             self.events.len()
@@ -430,7 +430,7 @@ impl Group {
         let deleted = KeyValue { modified: at.main, ..record };
         let previous = self.previous_state(key, Some(head))?;
         // A chunked command uses only the keys of its events, so skip the encoding.
-        let (key, encoded) = if self.has_pieces {
+        let (key, encoded) = if self.has_chunks {
             (key.clone(), Bytes::new())
         } else {
             let encoded = encode_delete(&deleted);
@@ -508,7 +508,7 @@ impl Group {
     /// the current command may have written.
     fn previous_state(&self, key: &[u8], head: Option<&KeyHead>) -> Result<Previous, Fault> {
         // A chunked command's events are dropped, so they need no previous state.
-        let Some(head) = head.filter(|_| !self.has_pieces) else { return Ok(Previous::None) };
+        let Some(head) = head.filter(|_| !self.has_chunks) else { return Ok(Previous::None) };
         if head.at.main > self.store.revision && !injected_bug!(PreviousOfTxn) {
             // The current command has already changed this key. Its first event for the key has the
             // state before the command.

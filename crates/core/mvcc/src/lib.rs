@@ -29,7 +29,7 @@
 //! - Memory holds one fence per roughly 512 adjacent keys, and a bounded cache of recently written
 //!   keys. Opening a store reads the fences, but no keys.
 //! - A command of any size fits in bounded memory, if the caller writes it [in
-//!   chunks](Group::write_piece).
+//!   chunks](Group::write_chunk).
 //!
 //! # Out of scope
 //!

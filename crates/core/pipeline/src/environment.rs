@@ -106,10 +106,10 @@ pub struct Inline {
     pub apply: bool,
     /// Whether it may write the Raft log. This is ignored on a leader with other voters, because
     /// messages to them must not wait for the leader's disk.
-    pub keep: bool,
+    pub write_log: bool,
 }
 
 impl Inline {
     /// Nothing runs inline: each stage's work is left to its own thread.
-    pub const NOTHING: Self = Self { apply: false, keep: false };
+    pub const NOTHING: Self = Self { apply: false, write_log: false };
 }

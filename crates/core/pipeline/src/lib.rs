@@ -11,8 +11,8 @@
 //! its work from a [queue](WorkQueue). Any thread may run an owner, but only one at a time. The
 //! owners decide in which order work is done. For anything outside this crate, such as sending a
 //! message, they pass an [`Effect`] to the [`Environment`]. The `host` crate implements the
-//! environment with threads, clocks and sockets. The `sim` crate implements it with a seeded
-//! simulation, so the simulator runs the code that ships.
+//! environment as `EffectExecutor` (`threads/effects.rs`). The `sim` crate implements it with a
+//! seeded simulation, so the simulator runs the code that ships.
 //!
 //! The other deterministic crates return effects from `poll`. This crate calls its environment
 //! instead, because the owners run on different threads. Otherwise `host` and `sim` would each need

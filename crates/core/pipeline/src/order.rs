@@ -269,14 +269,14 @@ impl<M: StateMachine> Orderer<M> {
         inline: Inline,
     ) -> Result<bool, E::StopReason> {
         // Do not wake a thread for work that can be deferred to the next write.
-        if !self.log_work.iter().any(|work| inline.keep || !work.can_wait()) {
+        if !self.log_work.iter().any(|work| inline.write_log || !work.can_wait()) {
             return Ok(false);
         }
         // A leader with followers never writes inline, because its fsync would delay their
         // messages.
         let leads_others =
             self.node.leadership().role == Role::Leader && self.node.conf_state().voters.len() > 1;
-        let writer = if inline.keep && !leads_others {
+        let writer = if inline.write_log && !leads_others {
             environment.log_writer().take_idle_after(environment.orderer())
         } else {
             None

@@ -82,7 +82,7 @@ pub fn report_written<E: Environment>(
     events: Vec<Event>,
 ) -> Result<(), E::StopReason> {
     // This thread still holds the log writer, so clear `keep`, which allows inline log writes.
-    let inline = Inline { keep: false, ..environment.inline() };
+    let inline = Inline { write_log: false, ..environment.inline() };
     deliver_reports(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
 }
 

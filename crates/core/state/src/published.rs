@@ -31,7 +31,8 @@ use crate::records::{backups, quota};
 /// never changes.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// The keyspace, with the engine view from which all other tables can be read.
+    /// A view of the keys at one revision, from which all other tables can be read too. It is not a
+    /// snapshot in Raft's sense.
     pub snapshot: Snapshot,
     /// The last applied entry.
     pub applied: Position,

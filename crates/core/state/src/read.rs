@@ -148,25 +148,6 @@ fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, threshold: u64) -> Result
     comparison_keys.chain(operation_keys).sum()
 }
 
-/// Returns whether [`is_response_too_large`] could be true for this transaction. This does not read
-/// the engine.
-#[must_use]
-pub fn may_exceed_response_limit(published: &Published, request: &TxnRequest) -> bool {
-    response_bytes_max(published, request) > RESPONSE_BYTES_MAX as u64
-}
-
-/// Returns whether the response to a write transaction would exceed [`RESPONSE_BYTES_MAX`] in this
-/// state, so that it can be rejected before it takes effect. This reads no values, and does not
-/// detect every such transaction.
-///
-/// # Errors
-///
-/// Fails if the storage engine does.
-pub fn is_response_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
-    Ok(crate::apply::txn::estimate_response_bytes(&published.snapshot.reader(), request)?
-        > RESPONSE_BYTES_MAX)
-}
-
 /// Hashes the keyspace up to a revision, for comparing members. This reads the whole keyspace. The
 /// special revision [`V2_PROBE_REVISION`] returns the index of the v2 store instead.
 ///

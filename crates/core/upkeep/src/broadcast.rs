@@ -22,7 +22,8 @@ const PENDING_MAX: Duration = Duration::from_secs(1_800);
 /// The response or error of each member.
 pub(crate) type PeerResponses = BTreeMap<NodeId, Result<PeerResponse, TaskError>>;
 
-/// Returns whether the member received the request but does not implement it, as with etcd. A member that is down or fails produces a different error.
+/// Returns whether the member received the request but does not implement it, as with etcd. A
+/// member that is down or fails produces a different error.
 pub(crate) fn is_unsupported(response: &Result<PeerResponse, TaskError>) -> bool {
     matches!(response, Err(TaskError::Call(CallError::NoAnswer)))
 }

@@ -141,8 +141,8 @@ pub enum Task {
     },
     /// Read the [`TaskOutput::ConsensusStatus`].
     ConsensusStatus,
-    /// Tell [`ReceiveCopy`](Self::ReceiveCopy) that no more data arrives, so that it finishes even if
-    /// data is missing.
+    /// Tell [`ReceiveCopy`](Self::ReceiveCopy) that no more data arrives, so that it finishes even
+    /// if data is missing.
     EndCopy,
     /// Transfer leadership to this voter, and wait until it is the leader.
     TransferLeader(NodeId),

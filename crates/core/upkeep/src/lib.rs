@@ -95,4 +95,4 @@ pub use mark::RepairMark;
 pub use promotion::HEALTHY_AFTER;
 pub use repair::OfflineRepair;
 pub use request_error::{RequestError, TimeoutCause};
-pub use versions::{is_published, short_version};
+pub use versions::{lists_attributes, short_version};

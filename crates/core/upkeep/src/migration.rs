@@ -164,7 +164,7 @@ impl MigrationRequest {
                 }));
                 Ok(if !reopens && !is_mixed {
                     // No member considers the cluster mixed, so there is nothing to finish. It is
-                    // at the first level only because nobody has run `upgrade finish`.
+                    // at the first level only because `upgrade finish` has not run.
                     done
                 } else if blockers.is_empty() {
                     let command = transition.command(members);

@@ -125,7 +125,8 @@ pub enum PeerResponse {
     #[prost(bool, tag = "15")]
     JournalFull(bool),
     /// The reason why the member is out of service, that is, why it votes but does not serve its
-    /// data. This is sent instead of [`Status`](Self::Status), so that no peer treats the member as ready.
+    /// data. This is sent instead of [`Status`](Self::Status), so that no peer treats the member as
+    /// ready.
     #[prost(string, tag = "16")]
     OutOfService(String),
     /// The member's etcdd release.

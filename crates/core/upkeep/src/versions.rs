@@ -43,7 +43,12 @@ const RESTORE_GRACE: Duration = Duration::from_secs(10);
 
 /// Returns whether `state` contains the member with this name and these client URLs.
 #[must_use]
-pub fn is_published(state: &Published, node: NodeId, name: &str, client_urls: &[String]) -> bool {
+pub fn lists_attributes(
+    state: &Published,
+    node: NodeId,
+    name: &str,
+    client_urls: &[String],
+) -> bool {
     let member = state.members.current.get(&node);
     member.is_some_and(|member| member.name == name && member.client_urls == client_urls)
 }
@@ -100,7 +105,7 @@ impl AttributePublisher {
             Self::Done => return None,
             _ if facts.is_unregistered() => return None,
             // A restarted member with the same name and URLs has nothing to propose.
-            _ if is_published(&facts.state, *node, name, client_urls) => Self::Done,
+            _ if lists_attributes(&facts.state, *node, name, client_urls) => Self::Done,
             Self::Waiting(until) => {
                 io.wait_until(until)?;
                 if facts.state.applied.term <= Term(1) {

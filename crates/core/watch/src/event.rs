@@ -151,16 +151,16 @@ pub struct Create {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Filters {
     /// Whether to omit puts.
-    pub puts: bool,
+    pub omits_puts: bool,
     /// Whether to omit deletions.
-    pub deletes: bool,
+    pub omits_deletes: bool,
 }
 
 impl Filters {
     pub(crate) fn allows(self, kind: EventKind) -> bool {
         match kind {
-            EventKind::Put => !self.puts,
-            EventKind::Delete => !self.deletes,
+            EventKind::Put => !self.omits_puts,
+            EventKind::Delete => !self.omits_deletes,
         }
     }
 }

@@ -19,14 +19,16 @@
 //!
 //! # The path of a watch
 //!
-//! 1. The `api` crate sends the request to the state machine, which owns the `Hub` of all watchers.
+//! 1. `api` (`service/watch.rs`) passes the request to a `host::WatchStream`, which queues it for
+//!    the apply thread. There, the `EtcdMachine` of `machine-etcd` owns the `Hub` of all watchers.
 //! 2. A watcher that starts in the past reads from a ring of recent changes, or from the engine.
 //!    Watchers that are behind share their engine reads (`scans.rs`), and streams are served
 //!    round-robin.
-//! 3. Each new change is matched once against all live watchers. `api` encodes it for each stream.
-//! 4. Each stream has a bounded queue (`stream.rs`), so a client that stops reading delays only its
-//!    own watchers. The `host` crate reserves the memory of all queues from the member's memory
-//!    budget.
+//! 3. Each new change is matched once against all live watchers. [`Effect::Deliver`] makes `host`
+//!    put the response into the stream's channel (`queues/streams.rs`).
+//! 4. `api` takes the response with `WatchStream::recv`, which tells the hub, and encodes it. The
+//!    hub limits each stream's unread responses (`stream.rs`), so a client that stops reading
+//!    delays only its own watchers. `host` reserves their memory from the member's budget.
 //!
 //! # Invariants
 //!

@@ -66,7 +66,7 @@ pub enum Body {
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// The events that were selected for the watcher, grouped by revision, in revision order.
-    pub picked: Vec<RevisionEvents>,
+    pub revisions: Vec<RevisionEvents>,
     /// Whether to include the previous value of each key.
     pub previous: bool,
     /// Whether the response may be split into several messages.
@@ -139,13 +139,13 @@ impl Delivery {
     /// Returns the number of events.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.picked.iter().map(RevisionEvents::count).sum()
+        self.revisions.iter().map(RevisionEvents::count).sum()
     }
 
     /// Returns the events' memory use in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.picked.iter().flat_map(RevisionEvents::events).map(mvcc::Event::memory).sum()
+        self.revisions.iter().flat_map(RevisionEvents::events).map(mvcc::Event::memory).sum()
     }
 }
 

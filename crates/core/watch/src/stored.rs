@@ -64,7 +64,7 @@ impl PendingResponse {
                 source.resolve_previous(stored.revision, &mut event)?;
                 changes.events.push(event);
             }
-            delivery.picked.push(RevisionEvents { changes: Arc::new(changes), places: None });
+            delivery.revisions.push(RevisionEvents { changes: Arc::new(changes), places: None });
         }
         Ok(Some(response))
     }
@@ -229,7 +229,8 @@ mod tests {
         let (snapshot, all) = large_revision();
         let interval = Interval::new([5].to_vec().into(), [8].to_vec().into());
         let some_keys = StoredEvents { interval, ..all.clone() };
-        let no_puts = StoredEvents { filters: Filters { puts: true, deletes: false }, ..all };
+        let no_puts =
+            StoredEvents { filters: Filters { omits_puts: true, omits_deletes: false }, ..all };
         assert_eq!([some_keys, no_puts].map(|events| events.read(&snapshot, 0).count()), [3, 0]);
     }
 

@@ -65,11 +65,11 @@ fn format_response(response: &Response) -> String {
         Body::Created => "created".into(),
         Body::Events(delivery) => {
             let mut events = Vec::new();
-            for picked in &delivery.picked {
-                for event in picked.events() {
+            for revision in &delivery.revisions {
+                for event in revision.events() {
                     let kind = if event.kind == Put { "put" } else { "delete" };
                     let key = event.key.escape_ascii();
-                    events.push(format!("{kind} {key}@{}", picked.changes.revision));
+                    events.push(format!("{kind} {key}@{}", revision.changes.revision));
                 }
             }
             events.join(" ")
@@ -333,9 +333,18 @@ fn a_canceled_watcher_receives_no_more_events() {
 #[test]
 fn filters_drop_events_and_suppress_empty_responses() {
     let mut world = World::new();
-    world.create(Create { filters: Filters { puts: true, deletes: false }, ..create("a", "z", 0) });
-    world.create(Create { filters: Filters { puts: false, deletes: true }, ..create("a", "z", 0) });
-    world.create(Create { filters: Filters { puts: true, deletes: true }, ..create("a", "z", 0) });
+    world.create(Create {
+        filters: Filters { omits_puts: true, omits_deletes: false },
+        ..create("a", "z", 0)
+    });
+    world.create(Create {
+        filters: Filters { omits_puts: false, omits_deletes: true },
+        ..create("a", "z", 0)
+    });
+    world.create(Create {
+        filters: Filters { omits_puts: true, omits_deletes: true },
+        ..create("a", "z", 0)
+    });
     world.take_responses();
     world.put("a");
     world.write(&[("b", Put), ("a", Delete)]);

@@ -125,8 +125,8 @@ impl WatcherState {
         is_live && self.start <= revision
     }
 
-    pub(crate) fn delivery(&self, picked: Vec<RevisionEvents>) -> Delivery {
-        Delivery { picked, previous: self.wants_prev_kv, fragment: self.allows_fragments }
+    pub(crate) fn delivery(&self, revisions: Vec<RevisionEvents>) -> Delivery {
+        Delivery { revisions, previous: self.wants_prev_kv, fragment: self.allows_fragments }
     }
 
     /// Creates a reference to the watcher's events in a large revision, which stay in the engine.

@@ -424,7 +424,7 @@ impl Connector {
             let rules = move || loaded.current().ok()?.server_rules.clone();
             JoinSet::from_iter([trust_monitor::monitor(revocations.clone(), rules)])
         });
-        revocations.guard_chain(stream, chain)
+        revocations.guard(stream, chain)
     }
 }
 

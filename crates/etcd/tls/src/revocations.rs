@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
@@ -96,12 +95,6 @@ struct Registration {
 }
 
 impl Revocations {
-    /// Replaces all rules with this set of revoked serial numbers. They are in lower-case
-    /// hexadecimal, without leading zero bytes.
-    pub fn set(&self, serials: BTreeSet<String>) {
-        self.set_rules(RevocationRules { serials, ..RevocationRules::default() });
-    }
-
     /// Replaces the rules, and closes the connections that the new rules reject.
     pub fn set_rules(&self, rules: RevocationRules) {
         let mut table = self.0.lock();
@@ -114,13 +107,9 @@ impl Revocations {
         table.rules = rules;
     }
 
-    /// Wraps a connection so that it fails once the client's certificate is revoked.
-    pub fn guard<S>(&self, stream: S, presented: Option<&CertificateDer<'_>>) -> Revocable<S> {
-        self.guard_chain(stream, presented.map(slice::from_ref).unwrap_or_default())
-    }
-
-    /// Like [`guard`](Self::guard), but takes the whole certificate chain, leaf first.
-    pub fn guard_chain<S>(&self, stream: S, presented: &[CertificateDer<'_>]) -> Revocable<S> {
+    /// Wraps a connection so that it fails once the certificate chain is revoked. The leaf is
+    /// first.
+    pub fn guard<S>(&self, stream: S, presented: &[CertificateDer<'_>]) -> Revocable<S> {
         let encoded: Arc<[u8]> = presented.iter().flat_map(|der| der.iter().copied()).collect();
         let chain =
             Vec::from_iter(presented.iter().flat_map(|der| ParsedCertificate::from_der(der)));

@@ -107,11 +107,6 @@ impl Faulty {
         self.apply_to_primary(write).is_ok()
     }
 
-    /// Drops all delayed writes.
-    pub fn discard_held(&mut self) {
-        self.delayed_writes.clear();
-    }
-
     /// Lets the standby catch up, so that all visible writes are durable.
     ///
     /// # Panics

@@ -35,12 +35,6 @@ impl Memory {
         self.head
     }
 
-    /// Returns the records of all acquired terms, in order.
-    #[must_use]
-    pub fn reigns(&self) -> &[Reign] {
-        &self.reigns
-    }
-
     /// Reads a page, like [`Journal::read`], but cannot fail.
     ///
     /// # Panics

@@ -37,12 +37,6 @@ impl Shared {
         self.0.lock().queued_write_mishaps.push_back(mishap);
     }
 
-    /// Returns the total number of calls on all connections.
-    #[must_use]
-    pub fn calls(&self) -> u64 {
-        self.0.lock().calls
-    }
-
     /// Returns a copy of the durable state.
     #[must_use]
     pub fn save(&self) -> Memory {

@@ -10,7 +10,7 @@
 //! compaction steps, and requests from upkeep.
 //!
 //! The state machine does no I/O of its own outside the storage engine. It calls a
-//! [`MachineContext`] instead, which the `host` crate implements with threads and sockets, and the
+//! [`MachineContext`] instead, which the `host` crate implements in `threads/effects.rs`, and the
 //! `sim` crate with a seeded simulation.
 //!
 //! # Invariants

@@ -27,6 +27,7 @@
 //! `method(Request) -> Response = decode_function(spliced_method);`.
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use lifecycle::{Requirements, UnavailableReason};
 use prost::Message;
 use proto::{
@@ -250,36 +251,51 @@ macro_rules! calls {
         }
 
         $(
-            #[async_trait]
             impl services::$service for RpcTable {
-                $(
-                    async fn $function(&self, caller: &Caller, request: $request)
-                        -> Result<$response, Status>
-                    {
-                        let classified = None $(.or_else(|| {
-                            let may_divert = self.shared.diversion.applies_to(caller);
-                            may_divert.then(|| classify::$classifier(&request))?
-                        }))?;
-                        let path = Method::$method.path();
-                        let mut record = self.shared.audit(path, caller, &request);
-                        let result = match self.admit(Method::$method, caller, classified).await {
-                            Ok(()) => self.$($handler).+(caller, request).await,
-                            Err(status) => Err(status),
-                        };
-                        record.iter_mut().for_each(|record| record.finish(&result));
-                        result
-                    }
-                )*
+                $(service_method!(|table, caller, request| {
+                    let classified = None $(.or_else(|| {
+                        let may_divert = table.shared.diversion.applies_to(caller);
+                        may_divert.then(|| classify::$classifier(&request))?
+                    }))?;
+                    let mut record = table.shared.audit(Method::$method.path(), caller, &request);
+                    let result = match table.admit(Method::$method, caller, classified).await {
+                        Ok(()) => table.$($handler).+(caller, request).await,
+                        Err(status) => Err(status),
+                    };
+                    record.iter_mut().for_each(|record| record.finish(&result));
+                    result
+                } as $function($request) -> $response);)*
 
-                $($(
-                    async fn $plain(&self, caller: &Caller, request: $plain_request)
-                        -> Result<$decoded, Status>
-                    {
-                        $decode(self.$spliced(caller, request).await?).await
-                    }
-                )*)?
+                $($(service_method!(|table, caller, request| {
+                    $decode(table.$spliced(caller, request).await?).await
+                } as $plain($plain_request) -> $decoded);)*)?
             }
         )*
+    };
+}
+
+/// Defines a method as `#[async_trait]` would, but creates its future in a function without
+/// `where` clauses. The compiler then reuses its proof that [`RpcTable`] is `Sync`, instead of
+/// repeating it for each method, which takes a third of this crate's unoptimized build time.
+macro_rules! service_method {
+    (
+        |$table:ident, $caller:ident, $request:ident| $body:block
+            as $function:ident($request_type:ty) -> $response:ty
+    ) => {
+        fn $function<'table: 'future, 'caller: 'future, 'future>(
+            &'table self,
+            caller: &'caller Caller,
+            request: $request_type,
+        ) -> BoxFuture<'future, Result<$response, Status>> {
+            fn call<'a>(
+                $table: &'a RpcTable,
+                $caller: &'a Caller,
+                $request: $request_type,
+            ) -> BoxFuture<'a, Result<$response, Status>> {
+                Box::pin(async move $body)
+            }
+            call(self, caller, request)
+        }
     };
 }
 

@@ -369,7 +369,7 @@ pub(crate) fn from_unavailable_reason(reason: UnavailableReason) -> Status {
 /// or a command level that is too low.
 pub(crate) fn from_write_error(handle: &MemberHandle, error: host::Error) -> Status {
     if error == host::Error::NotCapable && ApiPolicy::for_member(handle).has_command_levels {
-        let is_bootstrapping = handle.keyspace().peek(state::Published::is_undecided);
+        let is_bootstrapping = handle.cluster().peek(state::Published::is_undecided);
         return if is_bootstrapping { needs_bootstrap_members() } else { needs_upgrade() };
     }
     from_journal_fault(handle, error).unwrap_or_else(|| from_proposal_error(error))

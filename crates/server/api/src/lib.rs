@@ -1,14 +1,14 @@
 //! Implements etcd's client API and the HTTP endpoints on top of a running member.
 //!
 //! ```text
-//!   front ends, embedded clients ──► RPC table: gate, permission ──► handlers ──► host::MemberHandle
-//!   client port ──► HTTP: /version, /health, /livez, /readyz, /metrics ───────────►  │
-//!   peer port  ───► HTTP: /members, /version ─────────────────────────────────────►  │
-//!   responses, and errors with etcd's codes and messages ◄───────────────────────────┘
+//!   front ends, embedded clients ──► RPC table: gate, permission ──► handlers ──► host
+//!   client port ──► HTTP: /version, /health, /livez, /readyz, /metrics ─────────►  │
+//!   peer port  ───► HTTP: /members, /version ───────────────────────────────────►  │
+//!   responses, and errors with etcd's codes and messages ◄─────────────────────────┘
 //! ```
 //!
 //! An *embedded client* calls the member from inside the same process. The `host` crate runs the
-//! member, and `host::MemberHandle` is the interface to it.
+//! member, and its `Keyspace`, `Cluster` and `MemberHandle` are the interfaces to it.
 //!
 //! The responses match etcd's, so that etcd clients notice no difference. This is the only crate
 //! that converts the member's errors to gRPC statuses with etcd's messages.

@@ -31,7 +31,7 @@ pub(crate) struct ApiPolicy {
 impl ApiPolicy {
     pub(crate) fn for_member(handle: &MemberHandle) -> Self {
         // `mixed_version` is the etcd version that may join. It is `Some` only in a mixed cluster.
-        let allowed_etcd_version = handle.keyspace().peek(Published::mixed_version);
+        let allowed_etcd_version = handle.cluster().peek(Published::mixed_version);
         let is_etcdd_only = allowed_etcd_version.is_none();
         Self {
             allowed_etcd_version,

@@ -223,7 +223,7 @@ impl Autopilot for Pilot {
     ) -> Result<pb::BackupFactsResponse, Status> {
         // `history` is a random ID of the cluster's history, and `names_history` requests that one
         // be assigned if it is missing. `peek` reads a field of the applied state.
-        let needs_history_id = self.handle.keyspace().peek(|applied| {
+        let needs_history_id = self.handle.cluster().peek(|applied| {
             applied.level >= Level::REGISTRY && applied.registry().history.is_empty()
         });
         if request.names_history && needs_history_id {

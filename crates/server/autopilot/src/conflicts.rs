@@ -50,7 +50,7 @@ impl Pilot {
     /// Returns a report of this member's timeline, revision and peer URLs.
     #[must_use]
     pub fn timeline_report(&self) -> TimelineReport {
-        let state = self.handle.keyspace().published();
+        let state = self.handle.cluster().published();
         let registered = state.members.current.get(&self.handle.identity().node);
         let mut peer_urls = self.config.peers.advertise_urls.to_strings();
         peer_urls.extend(registered.iter().flat_map(|member| member.peer_urls.clone()));

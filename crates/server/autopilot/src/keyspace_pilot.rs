@@ -1,5 +1,5 @@
-//! [`KeyspacePilot`], the part of the autopilot that belongs to a keyspace: what its backups need to
-//! know about it, and what blocks them.
+//! [`KeyspacePilot`], the part of the autopilot that belongs to a keyspace: what its backups need
+//! to know about it, and what blocks them.
 
 use std::sync::Arc;
 

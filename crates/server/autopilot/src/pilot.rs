@@ -38,8 +38,8 @@ pub const VOTERS_MAX: u32 = 9;
 /// and new members.
 const REGISTRY_SOFT_BYTES_MAX: usize = Registry::BYTES_MAX * 3 / 4;
 
-/// The autopilot's handle to a running member: its machine, its CAs and its cluster's registry. Cheap
-/// to clone.
+/// The autopilot's handle to a running member: its machine, its CAs and its cluster's registry.
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct Pilot {
     pub(crate) handle: MemberHandle,

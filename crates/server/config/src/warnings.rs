@@ -36,7 +36,8 @@ impl RawSettings {
             );
         }
         if self.text("data-dir").is_empty() {
-            warn!("data-dir" = %config.storage.data_dir.display(), "'data-dir' was empty; using default");
+            let data_dir = config.storage.data_dir.display();
+            warn!("data-dir" = %data_dir, "'data-dir' was empty; using default");
         }
         let progress = self.value("watch-progress-notify-interval").positive_duration();
         if progress.is_some_and(|interval| interval < WATCH_PROGRESS_MIN) {

@@ -12,7 +12,7 @@
 //!
 //! If the whole cluster is stopped, a conversion translates the log entries. In a mixed cluster,
 //! where etcd and etcdd run together, the other members keep running, so the entries must stay
-//! unchanged. [`adopt_rolling`] and
+//! unchanged. [`adopt`] and
 //! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of such
 //! a cluster.
 //!
@@ -58,7 +58,7 @@ use std::path::Path;
 
 pub use lifecycle::peer_versions::ConversionPeers;
 
-pub use self::adopt::{AdoptionSettings, adopt, adopt_rolling};
+pub use self::adopt::{AdoptionSettings, adopt};
 pub(crate) use self::database::BoltDatabase;
 pub use self::from_etcd_swap::{archived_etcd_dirs, remove_archived_etcd_dirs};
 pub use self::history::{history_file, save_history};

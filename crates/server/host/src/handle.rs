@@ -1,10 +1,4 @@
-//! The interfaces of a running member, for the code that serves clients:
-//!
-//! | type | covers |
-//! |---|---|
-//! | [`Keyspace`] | keys, revisions, leases, watches, users, alarms and the quota |
-//! | [`Cluster`] | leadership, membership, versions, the registry and cluster events |
-//! | [`MemberHandle`] | this member's log, disks, threads, memory and health |
+//! [`MemberHandle`], the interface for the member itself, which also returns the other two.
 
 mod cluster;
 mod keyspace;
@@ -22,7 +16,7 @@ use raftlog::{Identity, ReadError};
 use state::{Command, Level, Members, Version};
 use tracing::warn;
 use units::{Index, NodeId};
-use upkeep::{Event, Introduction, is_published};
+use upkeep::{Event, Introduction, lists_attributes};
 
 pub use self::cluster::Cluster;
 pub use self::keyspace::Keyspace;
@@ -223,8 +217,8 @@ impl MemberHandle {
             .post_request(machine_etcd::MachineRequest::BootstrapAsMixed(version));
     }
 
-    /// Waits until the cluster's member list contains this member's name and client URLs. Clients
-    /// can be served from then on.
+    /// Waits until the cluster's member list contains this member's name and client URLs, which
+    /// `upkeep` proposes.
     ///
     /// # Errors
     ///
@@ -237,7 +231,7 @@ impl MemberHandle {
         let Config { name, client_urls, .. } = self.config();
         let is_listed = async {
             published
-                .wait_for(|state| is_published(state, node, name, client_urls))
+                .wait_for(|state| lists_attributes(state, node, name, client_urls))
                 .await
                 .ok()
                 .map(drop)

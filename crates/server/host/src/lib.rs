@@ -12,9 +12,18 @@
 //! the pipeline's three threads and executes its effects: "order" runs consensus, "keep" writes the
 //! Raft log, and "apply" applies committed entries.
 //!
-//! A fourth thread owns the `upkeep` state machine (corruption checks, repairs and version
-//! changes), and the `upkeep_tasks` module executes its tasks. The clock, the work queues and the
-//! snapshot files come from the `hosting` crate.
+//! Three more threads run the `upkeep` state machine, sync the engine and check the disk space;
+//! `threads.rs` lists them all. The clock, the work queues and the snapshot files come from the
+//! `hosting` crate.
+//!
+//! The code that serves clients has three interfaces to a member. A member has one keyspace, and
+//! one published state, of which each interface is meant for its own part:
+//!
+//! | type | covers |
+//! |---|---|
+//! | [`Keyspace`] | keys, revisions, leases, watches, users, alarms and the quota |
+//! | [`Cluster`] | leadership, membership, versions, the registry and cluster events |
+//! | [`MemberHandle`] | this member's log, disks, threads, memory and health |
 //!
 //! A member can use a [journal](start_journaled) instead of Raft. Such a member has four more
 //! subsystems:
@@ -45,6 +54,8 @@
 //! | `latest`, `monitoring` | the current leader, state and journal fault; all metrics |
 //! | `error` | request errors and stop reasons |
 //!
+//! `policy`, `data_extent`, `lease_memory` and `removal_claims` import no other module.
+//!
 //! # Invariants
 //!
 //! - Each request completes exactly once: with its result, with a rejection, or with an error that
@@ -65,8 +76,10 @@
 //!
 //! # Where to start
 //!
-//! [`MemberHandle`] is the interface of a running member. A put goes from its [`Keyspace`] through `requests` and
-//! `queues` to `threads`. [`start()`] shows how the subsystems are connected.
+//! A put goes from [`Keyspace::write`] to `LocalRequests::write` in `requests.rs`, and on to
+//! `pipeline`: at low load on the caller's thread, and otherwise through `queues`.
+//! `threads/effects.rs` executes the resulting effects, and completes the put. Frames from peers
+//! enter at `inbox.rs`. [`start()`] shows how the subsystems are connected.
 
 mod config;
 mod data_extent;

@@ -273,7 +273,7 @@ impl PeerNetwork {
         transport_state.local_status = local_status;
         self.is_mixed_cluster.store(local_status.mixed_version.is_some(), Ordering::Relaxed);
         if let Some(transport) = &transport_state.transport {
-            transport.set_standing(local_status);
+            transport.set_mixed_status(local_status);
         }
     }
 

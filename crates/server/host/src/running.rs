@@ -120,8 +120,8 @@ impl Teardown {
         self.hashes.close().await;
         // Use a blocking thread, because closing may write files.
         let closed = self.runtime.spawn_blocking(move || {
-            // A `MemberHandle` can outlive the member, and its published state would keep the engine's
-            // files open. Replace that state with one that does not refer to the engine.
+            // A `MemberHandle` can outlive the member, and its published state would keep the
+            // engine's files open. Replace that state with one that does not refer to the engine.
             self.latest.publish(Arc::new(self.latest.published().closed()));
             self.peers.abort_snapshots();
             self.stores.close();

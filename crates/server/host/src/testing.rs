@@ -81,7 +81,7 @@ pub fn config(id: NodeId, spool: PathBuf) -> Config {
         spool,
         snapshot_bytes_max: 100 << 20,
         reads_max: 4,
-        inline: Inline { apply: true, keep: true },
+        inline: Inline { apply: true, write_log: true },
         urgent_revocations: false,
         renewals_wait: false,
         force_new_cluster: false,

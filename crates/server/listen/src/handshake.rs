@@ -50,7 +50,7 @@ impl Handshaker {
         // Parsing cannot fail here, because the certificate was already parsed during verification.
         let name =
             chain.first().and_then(|leaf| Names::of(leaf).ok()).map(|names| names.common_name);
-        Some((self.acceptor.revocations().guard_chain(stream, &chain), name))
+        Some((self.acceptor.revocations().guard(stream, &chain), name))
     }
 
     /// Logs a rejected connection. If the client sent nothing, as with a TCP health probe, the

@@ -301,8 +301,8 @@ impl Listeners {
         }
     }
 
-    /// Like [`serve`](Self::serve), for routers. This is not generic, so that all such servers share
-    /// one copy of the HTTP code, which takes seconds to compile.
+    /// Like [`serve`](Self::serve), for routers. This is not generic, so that all such servers
+    /// share one copy of the HTTP code, which takes seconds to compile.
     pub fn serve_routers(
         self,
         routers: RouterFactory,
@@ -522,8 +522,8 @@ struct ConnectionTask {
     _guards: (ThreadAssignment, Option<SlotGuard>, OwnedSemaphorePermit, Watcher),
 }
 
-/// Performs the TLS handshake, unless TLS is optional and the client speaks plaintext. Returns `None`
-/// if the handshake fails. A client that never completes it does not delay shutdown.
+/// Performs the TLS handshake, unless TLS is optional and the client speaks plaintext. Returns
+/// `None` if the handshake fails. A client that never completes it does not delay shutdown.
 ///
 /// The future is boxed, so that the task of a connection reserves no space for it.
 fn handshake(

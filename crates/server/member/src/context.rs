@@ -317,7 +317,7 @@ fn host_config(
         spool: spool.to_owned(),
         snapshot_bytes_max: SNAPSHOT_BYTES_MAX,
         reads_max: READS_MAX,
-        inline: Inline { apply: true, keep: true },
+        inline: Inline { apply: true, write_log: true },
         urgent_revocations: config.keyspace.priority_request,
         renewals_wait: !config.keyspace.fast_lease_keep_alive,
         force_new_cluster: false,
@@ -447,7 +447,7 @@ impl MemberContext {
         PeerDialer::new(&self.config, &*self.chosen.transport, &self.security.peer_settings)
     }
 
-    /// Starts the transport and the node. If `ignores_peers` is set, the node drops messages from
+    /// Starts the transport and the node. If `distrusts_peers` is set, the node drops messages from
     /// established peers until [`lifecycle::bootstrap_check`] has verified that this member was not
     /// wiped. Also returns the routes that the peer port must serve for the transport. Must be
     /// called on a blocking thread of the member's runtime.
@@ -455,7 +455,7 @@ impl MemberContext {
         &self,
         storage: OpenedStorage,
         peer_io: PeerIo,
-        ignores_peers: bool,
+        distrusts_peers: bool,
     ) -> Result<(MemberHandle, PeerServices), MemberFailure> {
         let OpenedStorage { engine: (backend, space), log, peers, force_new_cluster } = storage;
         let inbox = Arc::new(Inbox::default());
@@ -481,7 +481,7 @@ impl MemberContext {
             high_water_mark: is_synced.then(|| self.data.high_water_mark()),
             removal_claims: self.removal_claims.clone(),
         };
-        let base = host::Config { distrusts_peers: ignores_peers, ..self.host_config() };
+        let base = host::Config { distrusts_peers, ..self.host_config() };
         let handle = if let Some(journaling) = journaling {
             host::start_journaled(
                 components,

@@ -11,20 +11,22 @@
 //! consensus implementation are pluggable components, which this API calls [`Parts`]. The `datadir`
 //! crate manages data directories and the components that write to them.
 //!
-//! # How a member restarts
+//! # How a member starts
 //!
 //! 1. `lifecycle::start` decides each step from the data directory and the flags. `start.rs`
 //!    performs the file and network I/O for those steps.
 //! 2. `datadir` checks that the directory was written by the configured Raft log and engine, or
-//!    converts an etcd data directory in place.
-//! 3. `pipeline::reconcile` compares the engine with the Raft log. The engine is ahead of the log
-//!    only after a crash during a snapshot installation; the log is then reset to the snapshot's
-//!    position. `host` rejects a log that ends before the high-water mark.
-//! 4. This crate creates the transport, and `host` starts the node. Entries that the engine lacks
-//!    are applied again.
-//! 5. The member serves peers immediately, and clients once it has joined its cluster.
-//!    `lifecycle::bootstrap_check` stops it if its peers later reveal that it should not have
-//!    started, for example because its data directory was wiped.
+//!    converts an etcd data directory in place. A member without data creates both. If it
+//!    bootstraps the cluster, `host::bootstrap` writes the entries that add the initial members.
+//!    The remaining steps are the same as in a restart.
+//! 3. `MemberContext::start` creates the transport, and calls `host::start`.
+//! 4. That compares the engine with the Raft log (`pipeline::reconcile`), rejects a log that ends
+//!    before the high-water mark, and starts the threads. They apply the entries that the engine
+//!    lacks.
+//! 5. `serving.rs` builds the client API, and serves the peers. `lifecycle::bootstrap_check` stops
+//!    the member if they reveal that it should not have started, as after its directory was wiped.
+//! 6. `upkeep` (`versions.rs`) proposes the member's name and client URLs. The member has *joined*
+//!    once they are applied and a linearizable read has succeeded. It then serves clients.
 //!
 //! # Invariants
 //!
@@ -39,8 +41,9 @@
 //!
 //! # Where to start
 //!
-//! Read [`run()`], the binary's entry point, then [`Member`]. The `server` crate re-exports this
-//! crate with all front ends enabled. A module imports only modules in the rows below its own.
+//! Read [`run_of`], which the binary calls, then `start_once` in `member.rs`, then `start.rs`. The
+//! `server` crate re-exports this crate with all front ends enabled. A module imports only modules
+//! in the rows below its own.
 //!
 //! | modules | purpose |
 //! |---|---|
@@ -50,9 +53,10 @@
 //! | `serving` | the servers, and the front ends that Cargo features enable |
 //! | `autopilot_tasks` | connects the `autopilot` crate to a running member |
 //! | `timelines` | executes the effects of [`lifecycle::timeline_monitor`] |
+//! | `peer_trust`, `time_sampler`, `root_password` | background tasks; the first root user |
 //! | `context` | creates the components from the configuration |
 //! | `peer_client`, `security`, `failure` | HTTP requests to peers; TLS; why a member exits |
-//! | `parts`, `handle` | the available components; an application's handle |
+//! | `parts`, `handle`, `log` | the available components; an application's handle; the log |
 
 mod assembly;
 mod autopilot_tasks;

@@ -76,7 +76,8 @@ impl Member {
             started = Box::pin(start::run(&ctx, peer_listeners, &mut servers)) => started,
             revoked = Box::pin(certificates::maintain(&ctx.config, None)) => {
                 warn!("{revoked}");
-                Err(MemberExit { error: Error::Ended(StopReason::Removed), next: ExitAction::Succeed })
+                let error = Error::Ended(StopReason::Removed);
+                Err(MemberExit { error, next: ExitAction::Succeed })
             }
         };
         let (mut running, lifecycle) = match started {
@@ -99,6 +100,7 @@ impl Member {
         }
         running.autopilot_tasks.start_after_join(&running.handle, &ctx, api);
         log_lines::joined(&ctx, &running.handle);
+        // There is no reason to wait any more, so this admits the clients.
         servers.set_wait_reason(lifecycle.wait_reason());
         log_lines::serving_clients(&ctx.config, &servers.client_addresses);
         Ok(Self {

@@ -1,11 +1,10 @@
 //! Drives a member's startup: executes the effects of the [`Lifecycle`] state machine until the
 //! member can serve clients.
 //!
-//! The state machine makes all decisions, and [`lifecycle::start`] lists its steps. This module only
-//! performs the I/O: [`StartupDriver::execute`] maps each effect to the function that does it.
+//! The state machine makes all decisions, and [`lifecycle::start`] lists its steps. This module
+//! only performs the I/O: [`StartupDriver::execute`] maps each effect to the function that does it.
 
 mod autopilot_effects;
-mod bootstrap;
 mod bootstrap_check;
 mod corruption;
 mod discovery;
@@ -13,6 +12,7 @@ mod early_peer_port;
 mod errors;
 mod etcd_conversion;
 mod files;
+mod initial_cluster;
 mod journal;
 mod older_peers;
 mod recovery_effects;
@@ -126,7 +126,9 @@ pub(crate) fn handle_failure(
                 event = Event::DataMeasured(extent.and_then(files::extent_or_warn));
                 continue;
             }
-            Effect::WriteMarker(marker) => ctx.data.write_repair_marker(marker, &failure.message()),
+            Effect::WriteRepairMarker(marker) => {
+                ctx.data.write_repair_marker(marker, &failure.message())
+            }
             Effect::Save(record) => files::save_record(ctx, record),
             effect => unreachable!("{effect:?} does not follow a failure"),
         };
@@ -154,9 +156,6 @@ impl StartupDriver<'_> {
             // 2. Ask the peers whether the member may start.
             Effect::QueryPeers { timelines, releases } => {
                 recovery_effects::query_peers(ctx, timelines, releases).await?
-            }
-            Effect::FindOlderPeer(urls) => {
-                older_peers::find(ctx, urls).await.map_or(Event::Done, Event::OlderPeerFound)
             }
             Effect::CheckQuorumLost => recovery_effects::check_quorum_lost(ctx).await,
             Effect::MeasureData(index) => {
@@ -191,14 +190,20 @@ impl StartupDriver<'_> {
             // 4. Without data: find the cluster.
             Effect::ResolveInitialCluster => self.resolve_initial_cluster().await?,
             Effect::FetchMembers(patience) => {
-                let urls = bootstrap::other_peer_urls(&self.discovered_config);
+                let urls = initial_cluster::other_peer_urls(&self.discovered_config);
                 Event::MembersListed(peer_client::list_members(&urls, patience, ctx.dialer()).await)
             }
             Effect::MatchMembers(membership) => {
-                bootstrap::match_members(&self.discovered_config, membership).await
+                initial_cluster::match_members(&self.discovered_config, membership).await
             }
             Effect::Probe(members, cluster, patience) => {
                 Event::Probed(peer_client::probe(members, cluster, patience, ctx.dialer()).await)
+            }
+            Effect::ProbeReleases(members, cluster, patience) => {
+                let urls = members.iter().flat_map(|member| member.peer_urls.clone()).collect();
+                let probe = peer_client::probe(members, cluster, patience, ctx.dialer());
+                let (older, peers) = tokio::join!(older_peers::find(ctx, urls), probe);
+                older.map_or(Event::Probed(peers), Event::OlderPeerFound)
             }
             Effect::ReadIdentity => {
                 self.on_disk(|_, ctx| Ok(Event::IdentityRead(ctx.open_log()?.identity))).await?
@@ -238,7 +243,7 @@ impl StartupDriver<'_> {
             Effect::CompareWithEtcd => self.running().compare_with_etcd().await.map(done)?,
             Effect::CommitRepair => self.handle().record_repair().map(done).await,
             Effect::WritePlaceholder => etcd_conversion::write_placeholder(ctx).map(done).await,
-            Effect::Serve | Effect::WriteMarker(_) | Effect::Exit { .. } => {
+            Effect::Serve | Effect::WriteRepairMarker(_) | Effect::Exit { .. } => {
                 unreachable!("`run` and `handle_failure` execute {effect:?}")
             }
         })
@@ -252,17 +257,17 @@ impl StartupDriver<'_> {
 
     async fn resolve_initial_cluster(&mut self) -> Result<Event, MemberFailure> {
         self.discovered_config = discovery::discover(self.ctx).await?;
-        let initial = bootstrap::initial_cluster(&self.discovered_config).await?;
+        let initial = initial_cluster::initial_cluster(&self.discovered_config).await?;
         Ok(Event::InitialClusterResolved(initial))
     }
 
     async fn run_member(&mut self, options: RunOptions) -> Result<Event, MemberFailure> {
-        let ignores_peers = options.ignores_peers;
+        let distrusts_peers = options.distrusts_peers;
         let storage = Arc::clone(&self.storage);
         let take = move |ctx: &MemberContext| storage.lock().take_for_run(ctx, &options);
         let storage = run_blocking(self.ctx, take).await?;
         let port = self.peer_port.take_sockets().await?;
-        let running = RunningMember::start(self.ctx, storage, port, ignores_peers).await?;
+        let running = RunningMember::start(self.ctx, storage, port, distrusts_peers).await?;
         Ok(Event::Running(self.running.insert(running).view()))
     }
 
@@ -288,18 +293,18 @@ impl StartupDriver<'_> {
     }
 
     /// Runs file I/O that has a result.
-    fn on_disk(
-        &mut self,
-        work: impl FnOnce(&mut StartupStorage, &MemberContext) -> Result<Event, Error> + Send + 'static,
-    ) -> impl Future<Output = Result<Event, Error>> {
+    fn on_disk<F>(&mut self, work: F) -> impl Future<Output = Result<Event, Error>>
+    where
+        F: FnOnce(&mut StartupStorage, &MemberContext) -> Result<Event, Error> + Send + 'static,
+    {
         run_on_disk(self.ctx, Arc::clone(&self.storage), Box::new(work))
     }
 
     /// Runs file I/O that reports [`Event::Done`].
-    fn write(
-        &mut self,
-        work: impl FnOnce(&mut StartupStorage, &MemberContext) -> Result<(), Error> + Send + 'static,
-    ) -> impl Future<Output = Result<Event, Error>> {
+    fn write<F>(&mut self, work: F) -> impl Future<Output = Result<Event, Error>>
+    where
+        F: FnOnce(&mut StartupStorage, &MemberContext) -> Result<(), Error> + Send + 'static,
+    {
         self.on_disk(|storage, ctx| work(storage, ctx).map(|()| Event::Done))
     }
 

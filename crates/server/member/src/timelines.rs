@@ -123,7 +123,7 @@ impl MonitorTask {
 
 /// Returns the member's current view of itself and its cluster. `has_joined` is always false.
 pub(crate) fn member_view(handle: &MemberHandle) -> Box<MemberView> {
-    let mut view = handle.keyspace().peek(|state| MemberView::of(handle.identity(), state));
+    let mut view = handle.cluster().peek(|state| MemberView::of(handle.identity(), state));
     view.has_leader = handle.cluster().leader_status().leadership.leader.is_some();
     let members = view.members.current.keys().copied();
     view.unconnected = members.filter(|id| handle.cluster().connected_for(*id).is_none()).collect();

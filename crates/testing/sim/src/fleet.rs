@@ -305,7 +305,7 @@ impl Fleet<'_> {
             }
             Effect::RequestJoin(_) => return Ok(self.add_learner(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
-            Effect::Probe(..) => return Ok(Event::Probed(Vec::new())),
+            Effect::Probe(..) | Effect::ProbeReleases(..) => return Ok(Event::Probed(Vec::new())),
             Effect::Repair => return Ok(self.repair(at)),
             Effect::GenerateIds(bootstrap) => {
                 ensure!(!self.has_backups, "machine {at} founds an empty cluster despite backups");
@@ -326,11 +326,10 @@ impl Fleet<'_> {
             Effect::CreateEngine => files.has_engine = true,
             Effect::CreateLog(identity) => files.log = Some(identity),
             Effect::Bootstrap(_) => files.data = Some(self.cluster.clone()),
-            Effect::WriteMarker(note) => files.note = Some(note),
+            Effect::WriteRepairMarker(note) => files.note = Some(note),
             Effect::Save(StartRecord::Wiped(_)) => files.note = Some(RepairMarker::Outdated),
             Effect::CheckChartMark
             | Effect::CommitRepair
-            | Effect::FindOlderPeer(_)
             | Effect::LogRepair
             | Effect::MakeDirectory
             | Effect::Pause(_)

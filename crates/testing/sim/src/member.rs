@@ -290,7 +290,7 @@ impl Member {
         now: Time,
         LoadedStorage { log: opened, machine, start }: LoadedStorage,
         (seed, parameters): (u64, &Parameters),
-        ignores_peers: bool,
+        distrusts_peers: bool,
     ) {
         assert!(self.running.is_none(), "the member is running already");
         self.incarnation += 1;
@@ -302,8 +302,14 @@ impl Member {
         let name = (self.id, self.incarnation);
         let release = self.release;
         let binds_proposals = self.binds_proposals;
-        let options =
-            running::RunOptions { name, seed, release, binds_proposals, ignores_peers, parameters };
+        let options = running::RunOptions {
+            name,
+            seed,
+            release,
+            binds_proposals,
+            distrusts_peers,
+            parameters,
+        };
         self.running =
             Some(RunningMember::new(local, (opened, machine), (start, node_start), &options));
     }

@@ -375,7 +375,7 @@ impl Parameters {
             apply: random.pick(&[millis(0, 1), millis(0, 10), millis(1, 200)]).clone(),
             wake: random.pick(&[millis(0, 0), millis(0, 1), millis(0, 20)]).clone(),
             read: random.pick(&[millis(0, 1), millis(0, 50)]).clone(),
-            inline: Inline { apply: random.permille(500), keep: random.permille(500) },
+            inline: Inline { apply: random.permille(500), write_log: random.permille(500) },
             busy_permille: *random.pick(&[0, 100, 500, 1_000]),
             engine_sync: random.pick(&[millis(10, 200), millis(500, 5_000)]).clone(),
             fault_every: random

@@ -72,7 +72,7 @@ fn fault_free(members: usize) -> Parameters {
         apply: exactly(MILLISECOND),
         wake: exactly(Duration::ZERO),
         read: exactly(MILLISECOND),
-        inline: Inline { apply: true, keep: true },
+        inline: Inline { apply: true, write_log: true },
         busy_permille: 0,
         starts: crate::parameters::StartParameters::default(),
         engine_sync: exactly(50 * MILLISECOND),
@@ -125,7 +125,7 @@ fn with_peer_down_reports(consensus: ConsensusKind, members: usize) -> Parameter
         at_newest_level: true,
         ..FailoverParameters::default()
     };
-    let inline = Inline { apply: true, keep: false };
+    let inline = Inline { apply: true, write_log: false };
     Parameters { consensus, failover, inline, kept_entries: 1_000, ..fault_free(members) }
 }
 
@@ -275,7 +275,7 @@ impl Scenario {
                 key: Bytes::from_static(b"\0"),
                 range_end: Bytes::from_static(b"\0"),
                 start: Revision(start),
-                filters: Filters { puts: false, deletes: false },
+                filters: Filters { omits_puts: false, omits_deletes: false },
                 previous: true,
                 progress: false,
                 fragment: false,

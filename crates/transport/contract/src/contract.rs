@@ -73,7 +73,7 @@ pub trait Transport: Send + Sync {
     /// Sets this member's mixed-cluster status. Called before the first
     /// [`set_peers`](Self::set_peers), and after every change. The transport uses etcd's protocol
     /// only while the cluster is mixed.
-    fn set_standing(&self, _standing: MixedStatus) {}
+    fn set_mixed_status(&self, _status: MixedStatus) {}
 
     /// Returns the implementation and version that a peer last reported, or `None` if that is
     /// unknown or the cluster is etcdd-only. A snapshot for a peer that runs etcd must be in

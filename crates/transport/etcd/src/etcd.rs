@@ -173,7 +173,7 @@ impl Transport for EtcdTransport {
         true
     }
 
-    fn set_standing(&self, status: MixedStatus) {
+    fn set_mixed_status(&self, status: MixedStatus) {
         self.routing().send_modify(|routing| routing.status = Some(status));
     }
 

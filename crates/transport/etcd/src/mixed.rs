@@ -31,8 +31,8 @@ use self::routes::{PeerRoute, RouteKind, RouteTable};
 use crate::{EtcdTransport, ExpectedCluster, Prober};
 
 /// A transport that uses etcd's protocol for peers that run etcd, and a native transport for all
-/// others. It treats the cluster as etcdd-only until [`Transport::set_standing`] marks it as mixed.
-/// Its tasks stop when it is dropped.
+/// others. It treats the cluster as etcdd-only until [`Transport::set_mixed_status`] marks it as
+/// mixed. Its tasks stop when it is dropped.
 pub struct MixedTransport {
     id: NodeId,
     runtime: Handle,
@@ -191,10 +191,10 @@ impl Transport for MixedTransport {
         true
     }
 
-    fn set_standing(&self, status: MixedStatus) {
+    fn set_mixed_status(&self, status: MixedStatus) {
         let mut state = self.state.lock();
         let previous = std::mem::replace(&mut state.status, status);
-        self.transports.etcd.set_standing(status);
+        self.transports.etcd.set_mixed_status(status);
         if previous.mixed_version.is_some() == status.mixed_version.is_some() {
             return;
         }

@@ -38,7 +38,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size of one write, which is part of a chunk. It is small, so that a slow network shows
 /// progress.
-const PIECE_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 const INCOMPLETE: &str = "the snapshot could not be read to its end";
 
@@ -122,7 +122,7 @@ impl UploadContent {
             };
         }
         self.time_limit.send_replace(WRITE_TIMEOUT);
-        Ok(Some((self.chunk.split_to(self.chunk.len().min(PIECE_BYTES)), self)))
+        Ok(Some((self.chunk.split_to(self.chunk.len().min(CHUNK_BYTES)), self)))
     }
 }
 

@@ -182,7 +182,7 @@ impl QuicServer {
         let failure = match first_stream.unwrap_or_else(|_| timed_out()) {
             Ok(Some(member)) => {
                 let chain = certificate_chain(&connection);
-                let guard = self.acceptor.revocations().guard_chain((), &chain);
+                let guard = self.acceptor.revocations().guard((), &chain);
                 tokio::select! {
                     Err(failure) = self.serve_member(&connection, member) => failure,
                     () = guard.revoked() => DISTRUSTED,

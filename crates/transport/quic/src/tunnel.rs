@@ -18,7 +18,7 @@ use crate::wire;
 pub struct QuicTunnel {
     send: SendStream,
     recv: RecvStream,
-    connection: Connection,
+    _connection: Connection,
     /// The client's sockets, which must outlive the connection. `None` on the member's side.
     _dialer: Option<QuicDialer>,
 }
@@ -38,18 +38,12 @@ pub async fn open_tunnel(
     let connection = dialer.connect(host, port).await?;
     let (mut send, recv) = connection.open_bi().await?;
     send.write_all(&[wire::TUNNEL]).await?;
-    Ok(QuicTunnel { send, recv, connection, _dialer: Some(dialer) })
+    Ok(QuicTunnel { send, recv, _connection: connection, _dialer: Some(dialer) })
 }
 
 impl QuicTunnel {
     pub(crate) fn accepted(connection: Connection, (send, recv): (SendStream, RecvStream)) -> Self {
-        Self { send, recv, connection, _dialer: None }
-    }
-
-    /// Returns the address of the other side.
-    #[must_use]
-    pub fn remote_address(&self) -> std::net::SocketAddr {
-        self.connection.remote_address()
+        Self { send, recv, _connection: connection, _dialer: None }
     }
 }
 

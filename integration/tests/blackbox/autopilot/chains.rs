@@ -365,8 +365,8 @@ fn doctor_reports_a_target_that_is_local_to_each_machine() {
     report.check_mentions("backup-missing", "fails to read the newest one");
 }
 
-/// Release 0.1.3 wrote the fixture. It extended an encrypted chain with the changes of a member whose
-/// disk was rolled back.
+/// Release 0.1.3 wrote the fixture. It extended an encrypted chain with the changes of a member
+/// whose disk was rolled back.
 #[test]
 fn a_restore_refuses_a_spliced_chain() {
     let directory = TempDir::new().expect("a temporary directory");

@@ -131,7 +131,7 @@ fn the_backups_and_the_ledger_of_release_0_1_5_are_continued() {
 }
 
 #[test]
-fn an_open_cluster_continues_alongside_etcd() {
+fn a_mixed_cluster_continues_alongside_etcd() {
     let mut cluster = unpack_cluster("format-3-open", 2, &[]);
     cluster.members[0].replace_binary(&Server::at(Tools::installed().etcd("3.6")));
     cluster.start_all();

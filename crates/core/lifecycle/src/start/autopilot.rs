@@ -129,8 +129,8 @@ impl Lifecycle {
     /// Restores a backup if `--autopilot-restore` allows that, or bootstraps an empty cluster.
     ///
     /// A first start and the loss of all disks look the same on the disks, so only a record outside
-    /// them tells the two apart: a backup, a flag, or the Helm chart's mark on its headless Service.
-    /// With any of them, the member waits for an operator instead of bootstrapping.
+    /// them tells the two apart: a backup, a flag, or the Helm chart's mark on its headless
+    /// Service. With any of them, the member waits for an operator instead of bootstrapping.
     pub(super) fn bootstrap_or_restore(&mut self, has_backups: bool) -> Vec<Effect> {
         let StartStage::Discovering(_, members) = &mut self.stage else {
             unreachable!("backups are listed only during discovery")

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use state::Member;
 use tracing::{info, warn};
 
-use super::{Lifecycle, PROBE_INTERVAL, StartDecision, StartStage, find_older_peer};
+use super::{Lifecycle, PROBE_INTERVAL, StartDecision, StartStage};
 use crate::effect::{ConversionStatus, Effect, PeerPatience, StartRefusal};
 use crate::peer_versions::{self, ConversionPeers, IncompatiblePeer, ProbedPeer};
 use crate::wait::WaitReason;
@@ -23,8 +23,9 @@ impl Lifecycle {
 
     pub(super) fn on_etcd_peers_listed(&mut self, members: Vec<Member>) -> Vec<Effect> {
         self.stage = StartStage::Converting(Vec::new(), String::new());
-        let check = (!self.flags.force_new).then(|| find_older_peer(&members));
-        check.into_iter().chain([Effect::Probe(members, None, PeerPatience::Brief)]).collect()
+        // A forced start removes all peers, so their releases do not matter.
+        let probe = if self.flags.force_new { Effect::Probe } else { Effect::ProbeReleases };
+        vec![probe(members, None, PeerPatience::Brief)]
     }
 
     /// Converts an etcd data directory, or probes the peers again. Like a member without a quorum,

@@ -37,7 +37,7 @@ impl Lifecycle {
         {
             effects.push(Effect::Save(StartRecord::NoTimeline));
         }
-        effects.extend(marker.map(Effect::WriteMarker));
+        effects.extend(marker.map(Effect::WriteRepairMarker));
         effects.push(exit(None, next));
         effects
     }
@@ -58,8 +58,8 @@ impl Lifecycle {
             FailureCause::Stopped(StopReason::PeersAreEtcddOnly) if flags.can_repair() => {
                 (Some(RepairMarker::PeersAreEtcddOnly), ExitAction::Repair)
             }
-            // A freshly restored member gets no marker, because a repair would undo the restore. The
-            // restored data is the data to keep once the old cluster's members have stopped.
+            // A freshly restored member gets no marker, because a repair would undo the restore.
+            // The restored data is the data to keep once the old cluster's members have stopped.
             FailureCause::Stopped(
                 StopReason::LostAcknowledgedEntries { .. }
                 | StopReason::Emptied { .. }

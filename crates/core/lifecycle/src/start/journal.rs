@@ -1,5 +1,5 @@
-//! Step 3 of a start with `--consensus=journal`: looks up or creates the cluster in the journal. The
-//! member's engine is only a *local copy* of the journal's state.
+//! Step 3 of a start with `--consensus=journal`: looks up or creates the cluster in the journal.
+//! The member's engine is only a *local copy* of the journal's state.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use journal::{Fault, FaultKind};
 use tracing::warn;
 use units::ClusterId;
 
-use super::{Lifecycle, StartDecision, StartStage};
+use super::{JournalSearch, Lifecycle, StartDecision, StartStage};
 use crate::effect::{Effect, RunOptions, StartRefusal};
 use crate::wait::WaitReason;
 
@@ -20,17 +20,6 @@ const JOURNAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A persistent journal fault is logged once per this many attempts, which take at least ten
 /// seconds.
 const ATTEMPTS_PER_LOG_LINE: u64 = 20;
-
-/// The progress of looking up the cluster in a journal.
-#[derive(Debug, Default)]
-pub(super) struct JournalSearch {
-    /// Once the local copy is open: its cluster ID, and whether it has any state.
-    local_copy: Option<(Option<ClusterId>, bool)>,
-    /// The cluster ID that the journal has returned.
-    journal_cluster: Option<ClusterId>,
-    create_attempts: u64,
-    failures: u64,
-}
 
 impl Lifecycle {
     /// Handles the journal's response. Like a member without a quorum, this waits indefinitely

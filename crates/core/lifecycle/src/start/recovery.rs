@@ -56,7 +56,7 @@ impl Lifecycle {
         let mut timelines = Vec::from_iter(record.member_urls().cloned());
         // A forced start removes all peers, so their releases do not matter. Data from before
         // timelines has no list of voters.
-        let releases = match (is_forced, record.voters.is_empty()) {
+        let releases = match (is_forced, record.voters.is_empty() && record.timeline.is_unknown()) {
             (true, _) => Vec::new(),
             (false, true) => [&inputs.initial_peers[..], &inputs.machine_peers].concat(),
             (false, false) => record.voters.clone(),
@@ -210,12 +210,12 @@ impl Lifecycle {
     }
 
     /// Returns the effects that run a member with existing data.
-    pub(super) fn restart(&mut self, ignores_peers: bool) -> Vec<Effect> {
+    pub(super) fn restart(&mut self, distrusts_peers: bool) -> Vec<Effect> {
         let is_forced = self.flags.force_new;
         let run = Effect::Run(RunOptions {
             peers: Vec::new(),
             is_restarted: true,
-            ignores_peers,
+            distrusts_peers,
             forces_cluster: is_forced,
         });
         let Some(plan) = self.force_plan.as_mut().filter(|_| is_forced) else { return vec![run] };

@@ -103,8 +103,8 @@ fn a_conversion_waits_until_a_majority_has_left_etcd() {
     assert_eq!(effect, Effect::BeginConversion);
     let peers = vec![member(2, &[]), member(3, &[])];
     let probe = Effect::Probe(peers.clone(), None, PeerPatience::Brief);
-    let [_check, first] = effects(&mut machine, Event::PeersListed(peers));
-    assert_eq!(first, probe);
+    let first = machine.next(Event::PeersListed(peers.clone()));
+    assert_eq!(first, Effect::ProbeReleases(peers, None, PeerPatience::Brief));
     let [status, _pause, again] = effects(&mut machine, probed([absent(), absent()]));
     assert_eq!((status, again), (Effect::AnnounceStatus(ConversionStatus::Waiting), probe));
     assert_eq!(machine.wait_reason(), Some(&WaitReason::MajorityWithoutEtcd));
@@ -184,7 +184,7 @@ fn a_removed_member_does_not_bootstrap_its_cluster_again() {
         ("a peer that is still bootstrapping", own, vec![member(2, &[])]),
         ("a late first start", own, vec![member(1, &[]), started()]),
     ] {
-        assert!(matches!(after(cluster, members), Effect::FindOlderPeer(_)), "{case}");
+        assert!(matches!(after(cluster, members), Effect::ProbeReleases(..)), "{case}");
     }
 }
 
@@ -234,7 +234,7 @@ fn only_a_repairable_failure_leaves_a_repair_marker() {
             effect = machine.next(Event::Done);
         }
         if let Some(marker) = marker {
-            assert_eq!(effect, Effect::WriteMarker(marker));
+            assert_eq!(effect, Effect::WriteRepairMarker(marker));
             effect = machine.next(Event::Done);
         }
         assert_eq!(effect, Effect::Exit { refusal: None, next });

@@ -80,8 +80,8 @@ fn a_delete_in_chunks_can_resume_and_has_the_result_of_a_single_one() {
     let three_keys = 3 * change_memory(2, 0);
     let delete_chunk = |group: &mut Group, keys: &Interval| {
         let (deleted, rest) = group.delete_some(keys, three_keys).expect("no faults");
-        group.write_piece(&world.backend).expect("no faults");
-        assert_eq!((deleted.len(), group.command_bytes(), group.has_pieces()), (3, 0, true));
+        group.write_chunk(&world.backend).expect("no faults");
+        assert_eq!((deleted.len(), group.command_bytes(), group.has_chunks()), (3, 0, true));
         rest.expect("keys are left")
     };
     let rest = delete_chunk(&mut group, &numbered_interval(1..9));

@@ -50,7 +50,7 @@ impl ApplyContext<'_> {
     /// Returns how much memory the current command may use before a chunk is written.
     pub(crate) fn chunk_bytes_max(&self) -> usize {
         let limit = self.batch_bytes_max;
-        if self.batch.has_pieces() { limit.min(LATER_CHUNK_BYTES_MAX) } else { limit }
+        if self.batch.has_chunks() { limit.min(LATER_CHUNK_BYTES_MAX) } else { limit }
     }
 
     /// Writes a chunk if the current command has reached its memory limit. Call this before each
@@ -73,7 +73,7 @@ impl ApplyContext<'_> {
         if let Some(after_chunk) = &mut self.after_chunk {
             after_chunk(self.lessor);
         }
-        self.batch.write_piece(self.backend)
+        self.batch.write_chunk(self.backend)
     }
 
     /// Adds the position of the current entry to the batch as the applied position. `unfinished` is

@@ -1,5 +1,5 @@
-//! Classifies a [`Command`] as a [`CommandOp`], and encodes an [`OwnCommand`]. No other module knows
-//! how such a command is stored.
+//! Classifies a [`Command`] as a [`CommandOp`], and encodes an [`OwnCommand`]. No other module
+//! knows how such a command is stored.
 //!
 //! `Command` is etcd's protobuf message, and existing logs contain it, so it cannot get new fields.
 //! etcdd's own commands are instead encoded as requests that no client can send, and that are
@@ -55,8 +55,8 @@ const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
 const ORIGIN_ID: u64 = b'V' as u64;
 
-/// A command that only etcdd has. Convert it into a [`Command`] to propose it. Until the cluster has
-/// reached the [`Level`](crate::Level) that introduced it, it is refused as
+/// A command that only etcdd has. Convert it into a [`Command`] to propose it. Until the cluster
+/// has reached the [`Level`](crate::Level) that introduced it, it is refused as
 /// [`Unsupported`](Refusal::Unsupported).
 #[derive(Clone)]
 pub enum OwnCommand {

@@ -1,5 +1,5 @@
-//! Keeps the v2 store of a mixed cluster (one that etcd can join, so `mixed_version` is set) in step
-//! with its etcd members. Clients write to that store through etcd 3.4 and 3.5.
+//! Keeps the v2 store of a mixed cluster (one that etcd can join, so `mixed_version` is set) in
+//! step with its etcd members. Clients write to that store through etcd 3.4 and 3.5.
 //!
 //! etcd's v2 store has its own index, which clients can observe: a `POST` uses it as the name of
 //! the new key, and `prevIndex` is compared with it. The index also advances on changes to the

@@ -142,6 +142,14 @@ fn a_group_ends_when_its_changes_take_too_much_memory() {
     assert!(world.keys().is_empty());
 }
 
+/// Whether both the cheap bound and the estimate of the response's size exceed the limit.
+fn is_predicted_too_large(world: &World, txn: &TxnRequest) -> bool {
+    let budget = read::ReadBudget::new(None, usize::MAX);
+    let estimate = read::estimate_response_bytes(world.published(), txn, budget);
+    read::response_bytes_max(world.published(), txn) > RESPONSE_BYTES_MAX as u64
+        && estimate.expect("no faults").expect("the budget has no limit") > RESPONSE_BYTES_MAX
+}
+
 #[test]
 fn a_response_is_read_only_for_a_waiting_caller_and_only_up_to_the_limit() {
     let value_bytes = RESPONSE_BYTES_MAX / 20;
@@ -159,9 +167,7 @@ fn a_response_is_read_only_for_a_waiting_caller_and_only_up_to_the_limit() {
         let mut waiting = filled(value_bytes);
         let mut other = filled(value_bytes);
         let txn = txn_of(ops);
-        let predicted = read::may_exceed_response_limit(waiting.published(), &txn)
-            && read::is_response_too_large(waiting.published(), &txn).expect("no faults");
-        assert_eq!(predicted, is_predicted);
+        assert_eq!(is_predicted_too_large(&waiting, &txn), is_predicted);
         assert_eq!(waiting.run(txn_command(txn.clone())), Ok(Outcome::Done));
         let entry = other.command_entry(txn_command(txn));
         let applied = other.machine.apply(other.now, &[entry]).expect("no faults");
@@ -178,8 +184,7 @@ fn prev_kvs_of_many_short_keys_are_predicted_to_exceed_the_limit() {
     world.txn(txn_of(puts)).expect("they are put");
     assert!(world.published().snapshot.size() < RESPONSE_BYTES_MAX as u64);
     let txn = txn_of([op(DeleteRangeRequest { prev_kv: true, ..delete("k", "l") })]);
-    assert!(read::may_exceed_response_limit(world.published(), &txn));
-    assert_eq!(read::is_response_too_large(world.published(), &txn), Ok(true));
+    assert!(is_predicted_too_large(&world, &txn));
     assert_eq!(world.run(txn_command(txn)), Ok(Outcome::Done));
 }
 

@@ -137,7 +137,7 @@ fn a_large_removal_survives_a_crash_after_any_chunk() {
             let before = world.disk.unsynced();
             world.apply(v2_command(&last));
             let batches = world.disk.unsynced();
-            assert!(batches >= before + 3, "the removal has pieces");
+            assert!(batches >= before + 3, "the removal has chunks");
             let world = world.restart(batches - lost);
             assert_eq!(records(&world.machine), records(&uninterrupted.machine), "{last:?} {lost}");
             assert_eq!(world.published().v2_summary(), uninterrupted.published().v2_summary());

@@ -72,7 +72,10 @@ fn load_all(responses: &[PendingResponse], snapshot: &Snapshot) -> Vec<String> {
 
 #[test]
 fn a_revision_that_is_too_large_is_delivered_by_reference_to_each_of_its_watchers() {
-    let no_puts = Create { filters: Filters { puts: true, deletes: false }, ..create("a", "z", 3) };
+    let no_puts = Create {
+        filters: Filters { omits_puts: true, omits_deletes: false },
+        ..create("a", "z", 3)
+    };
     let watchers = vec![create("a", "z", 2), create("c", "e", 3), no_puts, create("c", "", 4)];
     let responses = catch_up_from(&keyspace(0), watchers);
     let expected = [
@@ -119,5 +122,5 @@ fn a_response_shares_a_revision_that_it_matches_by_half_and_costs_only_its_own_e
     assert_eq!((item.events(), item.cost()), (2, 256 + 2 * changes.events[0].memory()));
     let StreamItem::Response(pending) = item else { panic!("{item:?}") };
     let Body::Events(delivery) = pending.response.body else { panic!("no events") };
-    assert!(Arc::ptr_eq(&delivery.picked[0].changes, &changes));
+    assert!(Arc::ptr_eq(&delivery.revisions[0].changes, &changes));
 }

@@ -32,7 +32,7 @@ impl RangeResponse {
     /// Encodes the response as a list of chunks, the first of which starts with the contents of
     /// `buffer`. The chunks that hold the records are moved into the list, not copied.
     #[must_use]
-    pub fn into_pieces(self, mut buffer: BytesMut) -> Vec<Bytes> {
+    pub fn into_chunks(self, mut buffer: BytesMut) -> Vec<Bytes> {
         self.encode_leading_fields(&mut buffer);
         let mut trailer = Vec::new();
         self.encode_trailing_fields(&mut trailer);

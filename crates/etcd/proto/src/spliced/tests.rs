@@ -120,12 +120,12 @@ fn a_chunked_range_response_has_the_same_bytes() {
                 let range = RangeResponse { header, kvs: kvs.clone(), more, count };
                 let mut expected = b"prefix".to_vec();
                 expected.extend(range.encode_to_vec());
-                assert_eq!(range.into_pieces(b"prefix"[..].into()).concat(), expected);
+                assert_eq!(range.into_chunks(b"prefix"[..].into()).concat(), expected);
             }
         }
     }
-    assert!(whole.into_pieces(BytesMut::new()).iter().all(|chunk| !chunk.is_empty()));
-    assert!(default.into_pieces(BytesMut::new()).is_empty());
+    assert!(whole.into_chunks(BytesMut::new()).iter().all(|chunk| !chunk.is_empty()));
+    assert!(default.into_chunks(BytesMut::new()).is_empty());
 }
 
 #[test]

@@ -39,7 +39,7 @@ async fn a_crl_closes_the_incoming_and_outgoing_connections_of_its_certificates(
     let lost = pki.ca.certify(Subject::here("lost"));
     let open = |certified: &Certified| {
         let outgoing = connector.guard((), &chain(certified)).expect("it has revocations");
-        [acceptor.revocations().guard_chain((), &chain(certified)), outgoing]
+        [acceptor.revocations().guard((), &chain(certified)), outgoing]
     };
     let kept_connections = open(&kept);
     let lost_connections = open(&lost);
@@ -66,7 +66,7 @@ async fn a_bundle_closes_the_connections_of_a_missing_ca_unless_their_key_is_spa
     let spared_certificate = tls::ParsedCertificate::from_der(&certificates[1][0]).unwrap();
     rules.spared_keys.insert(spared_certificate.public_key());
     acceptor.revocations().set_rules(rules);
-    let open = |chain: &[_; 1]| acceptor.revocations().guard_chain((), chain);
+    let open = |chain: &[_; 1]| acceptor.revocations().guard((), chain);
     let [old, spared, new] = certificates.each_ref().map(open);
     pki.write("ca.pem", new_ca.certificate());
     soon(old.revoked()).await;
@@ -80,7 +80,7 @@ async fn an_unreadable_or_invalid_file_closes_no_connection() {
     let acceptor = Acceptor::new(&settings_with_crl(&pki), &[]);
     acceptor.config().expect("the files are valid");
     let certified = pki.ca.certify(Subject::here("client"));
-    let connection = acceptor.revocations().guard_chain((), &chain(&certified));
+    let connection = acceptor.revocations().guard((), &chain(&certified));
     let monitor = || tokio::time::timeout(Duration::from_secs(10), acceptor.monitor_trust());
     for name in ["crl", "ca.pem"] {
         pki.write(name, "");
@@ -136,7 +136,7 @@ async fn a_damaged_bundle_does_not_hold_back_a_revocation() {
     acceptor.config().expect("the files are valid");
     tokio::spawn(acceptor.monitor_trust());
     let lost = pki.ca.certify(Subject::here("lost"));
-    let connection = acceptor.revocations().guard_chain((), &chain(&lost));
+    let connection = acceptor.revocations().guard((), &chain(&lost));
     pki.write("ca.pem", pki.ca.certificate() + &lost.key);
     pki.write("crl", pki.ca.revoke(&[lost.serial]));
     soon(connection.revoked()).await;
@@ -149,7 +149,7 @@ async fn connections_that_need_an_approval_stay_open_until_it_is_granted() {
     let settings = Settings { close_approval: Some(approval), ..pki.valid_settings("own") };
     let acceptor = Acceptor::new(&settings, &[]);
     let peer = chain(&pki.ca.certify(Subject::here("peer")));
-    let connection = acceptor.revocations().guard_chain((), &peer);
+    let connection = acceptor.revocations().guard((), &peer);
     pki.write("ca.pem", Authority::new("a new authority").certificate());
     tokio::spawn(acceptor.monitor_trust());
     for decision in [false, false, true] {

@@ -67,7 +67,7 @@ impl DowngradeService {
     /// Returns the cluster version and the downgrade target, using a linearizable read.
     async fn versions(&self) -> Result<(Version, Option<Version>), Status> {
         self.shared.linearize().await?;
-        let published = self.shared.keyspace.published();
+        let published = self.shared.handle.cluster().published();
         let current = published.cluster_version.ok_or_else(error::cluster_version_unavailable)?;
         Ok((current, published.downgrade))
     }

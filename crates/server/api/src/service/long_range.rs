@@ -109,7 +109,7 @@ impl KvService {
                 remainder.read(CHUNK_BYTES)
             });
             (chunk, next) = read.await.map_err(error::from_read_error)?;
-            let mut data = Data::from(chunk.into_pieces(BytesMut::new()));
+            let mut data = Data::from(chunk.into_chunks(BytesMut::new()));
             // Count the chunk against the connection's limit on unsent bytes until it is sent.
             data.count(Unsent::new(connection, PayloadKind::Range, data.remaining()));
             slot.send(data);

@@ -167,12 +167,10 @@ impl MaintenanceService {
         _: &Caller,
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
-        let handle = self.shared.handle.clone();
+        let keyspace = self.shared.keyspace.clone();
+        let node = self.shared.handle.identity().node;
         let revision = Revision(request.revision);
-        self.hash_response(
-            async move { handle.keyspace().hash(handle.identity().node, revision).await },
-        )
-        .await
+        self.hash_response(async move { keyspace.hash(node, revision).await }).await
     }
 
     /// Like [`hash_kv`](Self::hash_kv), but reads only the data that has changed since the previous
@@ -182,9 +180,9 @@ impl MaintenanceService {
         _: &Caller,
         request: HashKvRequest,
     ) -> Result<HashKvResponse, Status> {
-        let handle = self.shared.handle.clone();
+        let keyspace = self.shared.keyspace.clone();
         let revision = Revision(request.revision);
-        self.hash_response(async move { handle.keyspace().cached_hash(revision).await }).await
+        self.hash_response(async move { keyspace.cached_hash(revision).await }).await
     }
 
     async fn hash_response(

@@ -415,8 +415,8 @@ impl WatchSession {
                 self.hub_stream.create(Create {
                     id: WatchId(request.watch_id),
                     filters: Filters {
-                        puts: has_filter(FilterType::Noput),
-                        deletes: has_filter(FilterType::Nodelete),
+                        omits_puts: has_filter(FilterType::Noput),
+                        omits_deletes: has_filter(FilterType::Nodelete),
                     },
                     key: request.key.clone(),
                     range_end: request.range_end,
@@ -443,7 +443,6 @@ impl WatchSession {
         (encoder, kind, encode_time): (WatchEncoder, WatchResponseKind, Duration),
         limits: EncodeLimits,
     ) -> Result<WatchChunk, Status> {
-        let handle = &self.shared.handle;
         let connection = &self.caller.connection;
         connection.budget.to_send(PayloadKind::Changes).await;
         let start = Instant::now();
@@ -465,7 +464,7 @@ impl WatchSession {
             task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?
         } else {
             // Few engine lookups are needed, so read on the current thread.
-            handle.keyspace().read_inline(read).map_err(error::from_host_error)
+            self.shared.keyspace.read_inline(read).map_err(error::from_host_error)
         };
         let (chunk, rest) = encoded?.ok_or_else(|| {
             Status::unavailable(
@@ -481,7 +480,7 @@ impl WatchSession {
         self.unsent = Unsent::new(connection, PayloadKind::Changes, bytes);
         match rest.as_ref().and_then(|rest| rest.retained.as_ref()) {
             Some(retained) if self.retention.is_none() => {
-                let maintain = retained.clone().maintain(handle.clone());
+                let maintain = retained.clone().maintain(self.shared.keyspace.clone());
                 self.retention.insert(JoinSet::new()).spawn(maintain);
             }
             Some(_) => {}

@@ -42,30 +42,16 @@ type ProbePeersFn<'a> = &'a mut dyn FnMut(&[Member]) -> Result<ConversionPeers, 
 /// function moves that data into the data directory. Afterwards, all of the member's data is in the
 /// data directory and the log directory.
 ///
-/// The other members must be [stopped](ConversionPeers::Stopped).
-///
-/// # Errors
-///
-/// Fails if another process is using the directory, if its data cannot be converted, or on an I/O
-/// error. The directory then either still belongs to etcd, or the next call resumes the conversion.
-pub fn adopt(
-    adoption: &AdoptionSettings,
-    on_progress: &mut dyn FnMut(Progress),
-) -> Result<(), Error> {
-    adopt_rolling(adoption, &mut |_| Ok(ConversionPeers::Stopped), on_progress)
-}
-
-/// Like [`adopt`], but for a rolling migration, in which the other members may be running.
-///
 /// `probe_peers` receives the other members listed in the directory, and returns whether they are
 /// running. It is called at most once, before the database is loaded. It is not called if there are
 /// no other members, or if no new conversion starts.
 ///
 /// # Errors
 ///
-/// Same as [`adopt`]. If `probe_peers` fails, or if the member cannot run alongside etcd, the
-/// directory still belongs to etcd.
-pub fn adopt_rolling(
+/// Fails if another process is using the directory, if `probe_peers` fails, if the data cannot be
+/// converted or the member cannot run alongside etcd, or on an I/O error. The directory then either
+/// still belongs to etcd, or the next call resumes the conversion.
+pub fn adopt(
     adoption: &AdoptionSettings,
     probe_peers: &mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>,
     on_progress: &mut dyn FnMut(Progress),

@@ -18,7 +18,7 @@ use super::database::{self, BoltDatabase, etcd_version};
 use super::mixed_import::RETAINED_ENTRIES_MAX;
 use super::to_etcd_swap::ToEtcdSwap;
 use super::{
-    AdoptionSettings, ConversionPeers, DB, WAL, adopt_rolling, archived_etcd_dirs, default_wal_dir,
+    AdoptionSettings, ConversionPeers, DB, WAL, adopt, archived_etcd_dirs, default_wal_dir,
     hash_kv, snap, snap_dir,
 };
 use crate::convert::{StoppedMember, check_log_matches_engine, log_site};
@@ -179,7 +179,7 @@ impl Fixture {
             probed.extend(members.iter().map(|member| member.id));
             probe_result.clone()
         };
-        adopt_rolling(&adoption, &mut probe, &mut |_| {})?;
+        adopt(&adoption, &mut probe, &mut |_| {})?;
         Ok(probed)
     }
 

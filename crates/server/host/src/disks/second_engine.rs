@@ -146,7 +146,8 @@ impl SecondEngine {
         Ok(())
     }
 
-    /// Executes [`upkeep::Task::EndCopy`]: passes the end marker to the thread that stores the copy.
+    /// Executes [`upkeep::Task::EndCopy`]: passes the end marker to the thread that stores the
+    /// copy.
     pub(crate) async fn end_copy(&self) -> Result<(), TaskError> {
         let chunks = self.chunk_sender(|_| true).ok_or(TaskError::NotArrived)?;
         chunks.send(Bytes::new()).await.map_err(|_| TaskError::NotArrived)

@@ -1,4 +1,5 @@
-//! [`Cluster`], the interface for leadership, membership, versions, the registry and cluster events.
+//! [`Cluster`], the interface for leadership, membership, versions, the registry and cluster
+//! events.
 
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -34,8 +35,9 @@ pub struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Returns the applied state that has the cluster's own records: its members, versions, registry
-    /// and timeline, and the applied index.
+    /// Returns the applied state that has the cluster's own records: its members, versions,
+    /// registry and timeline, and the applied index. It is the same value as
+    /// [`Keyspace::published`](crate::Keyspace::published).
     #[must_use]
     pub fn published(self) -> Arc<Published> {
         self.member.latest.published()
@@ -97,9 +99,9 @@ impl Cluster<'_> {
         Ok(members)
     }
 
-    /// Promotes a learner to a voter, like [`change_members`](Self::change_members). If the leader runs etcd, the
-    /// client's auth token is forwarded with the request, because etcd checks the client's
-    /// permission itself.
+    /// Promotes a learner to a voter, like [`change_members`](Self::change_members). If the leader
+    /// runs etcd, the client's auth token is forwarded with the request, because etcd checks the
+    /// client's permission itself.
     ///
     /// # Errors
     ///
@@ -253,7 +255,8 @@ impl Cluster<'_> {
     }
 
     /// In a mixed cluster, waits until this member has compared its data with that of the other
-    /// members. The comparison may take it [out of service](crate::MemberHandle::is_out_of_service).
+    /// members. The comparison may take it [out of
+    /// service](crate::MemberHandle::is_out_of_service).
     ///
     /// # Errors
     ///

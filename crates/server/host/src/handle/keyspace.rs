@@ -14,8 +14,8 @@ use crate::running::MemberSubsystems;
 use crate::tokens::SimpleTokens;
 
 /// The data that clients see: keys and their revisions, leases, watches, users, alarms and the
-/// quota. The log, the threads and the caches behind it belong to the [member](crate::MemberHandle).
-/// Cheap to clone.
+/// quota. The log, the threads and the caches behind it belong to the
+/// [member](crate::MemberHandle). Cheap to clone.
 #[derive(Clone)]
 pub struct Keyspace {
     member: Arc<MemberSubsystems>,

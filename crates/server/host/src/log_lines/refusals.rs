@@ -7,8 +7,8 @@ use tracing::warn;
 use units::{Entry, EntryKind};
 
 /// Logs each refused command in a batch of entries. `took` is the time for the whole batch. As in
-/// etcd, "revision already compacted" is not logged. Neither is a conflict in the registry, which is
-/// retried.
+/// etcd, "revision already compacted" is not logged. Neither is a conflict in the registry, which
+/// is retried.
 pub(crate) fn log(entries: &[Entry], applied: &AppliedBatch, took: Duration) {
     for completion in &applied.completions {
         let Err(refusal) = completion.result else { continue };

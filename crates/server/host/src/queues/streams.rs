@@ -113,7 +113,7 @@ impl WatchChannels {
     ) -> Option<Arc<Grant>> {
         let StreamItem::Response(queued) = item else { return None };
         let Body::Events(delivery) = &queued.response.body else { return None };
-        let [revision] = &delivery.picked[..] else {
+        let [revision] = &delivery.revisions[..] else {
             return Some(Arc::new(self.charge(item.cost())));
         };
         if std::ptr::eq(last_charged.0.as_ptr(), Arc::as_ptr(&revision.changes))

@@ -86,7 +86,7 @@ impl Transport for MockTransport {
     fn set_peers(&self, peers: &[Peer]) {
         assert!(
             self.state.statuses.lock().contains_key(&self.id),
-            "`set_standing` must be called before `set_peers`"
+            "`set_mixed_status` must be called before `set_peers`"
         );
         self.memory.set_peers(peers);
     }
@@ -111,7 +111,7 @@ impl Transport for MockTransport {
         !self.state.lacks_etcd_protocol.load(Ordering::Relaxed)
     }
 
-    fn set_standing(&self, status: MixedStatus) {
+    fn set_mixed_status(&self, status: MixedStatus) {
         self.state.statuses.lock().insert(self.id, status);
     }
 

@@ -86,7 +86,7 @@ async fn requests_survive_a_partition_of_the_leader_and_are_applied_once() {
 async fn keep_alives_that_a_stalled_leader_cannot_serve_go_to_its_successor() {
     let (cluster, old_leader, followers) = cluster_with_lease(|config| {
         disable_timeout(config);
-        config.inline = Inline { apply: false, keep: false };
+        config.inline = Inline { apply: false, write_log: false };
     })
     .await;
     let stuck = cluster.member(old_leader);

@@ -182,7 +182,7 @@ async fn a_keep_alive_does_not_revive_an_expired_lease() {
 }
 
 /// Disables inline work, so that a stalled engine blocks only the state machine's thread.
-const NO_INLINE: Inline = Inline { apply: false, keep: false };
+const NO_INLINE: Inline = Inline { apply: false, write_log: false };
 
 /// Spawns `count` concurrent puts.
 fn spawn_puts(member: &MemberHandle, count: u64) -> JoinSet<Result<Outcome, Error>> {

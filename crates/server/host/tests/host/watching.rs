@@ -46,7 +46,7 @@ async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
         let response = next_response(stream).await.response;
         match response.body {
             Body::Events(delivery) => {
-                revisions.extend(delivery.picked.iter().map(|picked| picked.changes.revision.0));
+                revisions.extend(delivery.revisions.iter().map(|events| events.changes.revision.0));
             }
             body => panic!("{body:?}"),
         }

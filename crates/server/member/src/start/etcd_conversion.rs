@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use config::Error;
-use datadir::etcd::{ConversionPeers, adopt_rolling};
+use datadir::etcd::{ConversionPeers, adopt};
 use datadir::throttled;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -45,7 +45,7 @@ impl InPlaceConversion {
                 decision_tx
                     .ok_or_else(|| datadir::Error::DataDir("the start was cancelled".to_owned()))
             };
-            adopt_rolling(&settings, &mut decide, &mut on_progress)
+            adopt(&settings, &mut decide, &mut on_progress)
         })?;
         Ok(Self { members_rx, decision_tx, result: result.boxed() })
     }

@@ -12,8 +12,8 @@ use super::older_peers;
 use crate::context::MemberContext;
 use crate::{peer_client, timelines};
 
-/// Fetches the timeline reports, looks for a known machine that has restored this cluster, and looks
-/// for a peer of an older release.
+/// Fetches the timeline reports, looks for a known machine that has restored this cluster, and
+/// looks for a peer of an older release.
 pub(super) async fn query_peers(
     ctx: &MemberContext,
     timeline_urls: Vec<String>,

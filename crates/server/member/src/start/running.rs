@@ -49,7 +49,7 @@ pub(crate) struct RunningMember {
 struct PendingStartup {
     /// Whether the node drops messages from established peers until
     /// [`lifecycle::bootstrap_check`] has verified that this member was not wiped.
-    ignores_peers: bool,
+    distrusts_peers: bool,
     /// The inputs of the peer server, until it is started.
     peer_port: Option<(BoundSockets, PeerServices, ConnectionThreads)>,
     /// The future that completes when the member has joined. It is kept across polls, because a
@@ -63,14 +63,14 @@ impl RunningMember {
         ctx: &Arc<MemberContext>,
         storage: OpenedStorage,
         mut port: BoundSockets,
-        ignores_peers: bool,
+        distrusts_peers: bool,
     ) -> Result<Self, MemberFailure> {
         let (workers, peer_io) = start_peer_thread(&mut port)?;
-        match run_blocking(ctx, move |ctx| ctx.start(storage, peer_io, ignores_peers)).await {
+        match run_blocking(ctx, move |ctx| ctx.start(storage, peer_io, distrusts_peers)).await {
             Ok((handle, peer_services)) => {
                 let peer_port = Some((port, peer_services, workers));
                 let pending =
-                    Mutex::new(PendingStartup { ignores_peers, peer_port, joining: None });
+                    Mutex::new(PendingStartup { distrusts_peers, peer_port, joining: None });
                 let autopilot_tasks = AutopilotTasks::new(&handle, ctx);
                 Ok(Self {
                     handle,
@@ -106,7 +106,7 @@ impl RunningMember {
         let port = pending.peer_port.take().expect("the peers are served once");
         self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, ctx)?);
         self.tasks.spawn(peer_trust::approve_closes(Arc::clone(ctx), self.handle.clone()));
-        if let Some(check) = BootstrapCheck::new(ctx.start_flags(), pending.ignores_peers) {
+        if let Some(check) = BootstrapCheck::new(ctx.start_flags(), pending.distrusts_peers) {
             self.tasks.spawn(bootstrap_check::run(check, Arc::clone(ctx), self.handle.clone()));
         }
         Ok(())

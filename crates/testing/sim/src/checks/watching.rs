@@ -137,14 +137,14 @@ impl WatcherCheck {
         delivery: &Delivery,
         newest: i64,
     ) -> Result<(), Violation> {
-        ensure!(!delivery.picked.is_empty(), "a watcher receives no events");
-        for picked in &delivery.picked {
-            let revision = picked.changes.revision.0;
+        ensure!(!delivery.revisions.is_empty(), "a watcher receives no events");
+        for events in &delivery.revisions {
+            let revision = events.changes.revision.0;
             let next = self.next.unwrap_or(i64::MAX);
             ensure!(revision >= next, "a watcher receives {revision}, but expects {next}");
             ensure!(revision <= newest, "a watcher receives {revision} at {newest}");
             self.check_complete_up_to(source, revision - 1)?;
-            let received: Vec<&Bytes> = picked.events().map(|event| &event.encoded).collect();
+            let received: Vec<&Bytes> = events.events().map(|event| &event.encoded).collect();
             let expected: Vec<&KeyChange> = self.matching(source, revision).collect();
             ensure!(
                 is_complete(&received, &expected)
@@ -165,7 +165,7 @@ impl WatcherCheck {
         let Create { key, range_end, filters, .. } = self.create.clone();
         let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };
         source.keyspace.changes(revision).iter().filter(move |one| {
-            let unwanted = if one.is_delete { filters.deletes } else { filters.puts };
+            let unwanted = if one.is_delete { filters.omits_deletes } else { filters.omits_puts };
             !unwanted && in_range(&one.key, &key, &range_end)
         })
     }

@@ -131,7 +131,7 @@ pub(super) struct RunOptions<'a> {
     pub(super) seed: u64,
     pub(super) release: CommonVersion,
     pub(super) binds_proposals: bool,
-    pub(super) ignores_peers: bool,
+    pub(super) distrusts_peers: bool,
     pub(super) parameters: &'a Parameters,
 }
 
@@ -177,7 +177,7 @@ impl RunningMember {
         let log = opened.log;
         let log = RecordingLog { log, actions: actions.clone() };
         let node = Node::new(config, node_start, Box::new(consensus));
-        let node = if options.ignores_peers { node.distrusting() } else { node };
+        let node = if options.distrusts_peers { node.distrusting() } else { node };
         let mut node = if options.binds_proposals { node } else { node.without_binding() };
         if let Some(position) = state.published().floor() {
             node.handle(now, Event::ReplicationFloor { position });

@@ -22,7 +22,7 @@ fn member(world: &World) -> &RunningMember {
 
 /// Starts a single member and a compaction on it. Its syncs take a millisecond.
 fn start_compaction() -> Scenario {
-    let inline = Inline { apply: true, keep: false };
+    let inline = Inline { apply: true, write_log: false };
     let mut scenario = Scenario::with_parameters(Parameters { inline, ..fault_free(1) });
     for value in 0..VERSIONS {
         scenario.put("a", &value.to_string());

@@ -71,8 +71,8 @@ impl WatchClient {
             2 => revision + 1 + random.below(10) as i64,
             _ => (revision - random.below(30) as i64).max(1),
         };
-        let puts = random.permille(100);
-        let filters = Filters { puts, deletes: !puts && random.permille(150) };
+        let omits_puts = random.permille(100);
+        let filters = Filters { omits_puts, omits_deletes: !omits_puts && random.permille(150) };
         let previous = random.permille(400);
         let progress = random.permille(400);
         let id = self.next_watch_id();
@@ -172,7 +172,7 @@ impl World {
             (create.previous, "watch with prev_kv"),
             (create.progress, "watch with progress"),
             (create.fragment, "watch with fragments"),
-            (create.filters.puts || create.filters.deletes, "watch with a filter"),
+            (create.filters.omits_puts || create.filters.omits_deletes, "watch with a filter"),
         ];
         options.iter().filter(|(on, _)| *on).for_each(|(_, name)| self.count(name));
         if let Some(open) = self.streams.get_mut(stream) {
@@ -265,9 +265,9 @@ impl World {
             else {
                 return Ok(());
             };
-            for picked in &delivery.picked {
-                let revision = picked.changes.revision;
-                for event in picked.events() {
+            for events in &delivery.revisions {
+                let revision = events.changes.revision;
+                for event in events.events() {
                     let found = running.store.prev_kv(revision, event)?;
                     let compacted = running.store.revisions().compacted;
                     let source = EventSource { keyspace: &checks.model.keyspace, compacted };

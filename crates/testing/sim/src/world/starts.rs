@@ -50,11 +50,11 @@ impl World {
                     self.member(id).start_offline(now)?;
                     return Ok(StartOutcome::Repairing);
                 }
-                Effect::Run(RunOptions { ignores_peers, .. }) => {
-                    self.run_member(id, loaded, ignores_peers)?;
+                Effect::Run(RunOptions { distrusts_peers, .. }) => {
+                    self.run_member(id, loaded, distrusts_peers)?;
                     let member = self.member(id);
                     member.lifecycle = Some(machine);
-                    member.bootstrap_check = BootstrapCheck::new(flags, ignores_peers);
+                    member.bootstrap_check = BootstrapCheck::new(flags, distrusts_peers);
                     return Ok(StartOutcome::Running);
                 }
                 effect => self.execute_start_effect(id, effect, &mut loaded)?,
@@ -122,11 +122,10 @@ impl World {
                     mismatch: (!matches).then_some(mismatch),
                 });
             }
-            Effect::Probe(members, ..) => {
+            Effect::Probe(members, ..) | Effect::ProbeReleases(members, ..) => {
                 return Ok(Event::Probed(self.probe(members)));
             }
-            Effect::FindOlderPeer(_)
-            | Effect::MakeDirectory
+            Effect::MakeDirectory
             | Effect::ResumeLocalCopy(_)
             | Effect::Save(
                 StartRecord::NoHighWaterMark | StartRecord::NoMarker(_) | StartRecord::NoTimeline,
@@ -172,7 +171,7 @@ impl World {
         &mut self,
         id: NodeId,
         loaded: Option<LoadedStorage>,
-        ignores_peers: bool,
+        distrusts_peers: bool,
     ) -> Result<(), MemberStop> {
         let now = self.now;
         let run = (self.seed, &self.parameters);
@@ -184,7 +183,7 @@ impl World {
             return Err(Violation(format!("{id} runs although it needs a repair")).into());
         }
         let loaded = loaded.map_or_else(|| member.load(&self.parameters, &mut self.checks), Ok)?;
-        member.run(now, loaded, run, ignores_peers);
+        member.run(now, loaded, run, distrusts_peers);
         Ok(())
     }
 
@@ -302,7 +301,7 @@ impl World {
         if effect == Effect::Save(StartRecord::NoTimeline) {
             effect = machine.next(Event::Done);
         }
-        if effect == Effect::WriteMarker(RepairMarker::Outdated) {
+        if effect == Effect::WriteRepairMarker(RepairMarker::Outdated) {
             member.disk.mark_outdated();
         }
         self.count("old copy noticed");

@@ -66,7 +66,7 @@ impl Fixture {
         let local = new_transport(LOCAL, &network, &runtime, Arc::clone(&events));
         let peer = network.join(CLUSTER, PEER, Arc::clone(&peer_events) as _);
         peer.set_peers(&[Peer { id: LOCAL, urls: Vec::new() }]);
-        local.set_standing(status);
+        local.set_mixed_status(status);
         local.set_peers(&[Peer { id: PEER, urls: vec![format!("http://{address}")] }]);
         Self { local, events, peer, peer_events, endpoints, connections, network, runtime }
     }
@@ -145,7 +145,7 @@ fn etcd_endpoints() -> Router {
 
 fn etcdd_endpoints(status: MixedStatus, runtime: &Runtime) -> Router {
     let peer = Arc::new(new_transport(PEER, &Network::default(), runtime, Recorder::new()));
-    peer.set_standing(status);
+    peer.set_mixed_status(status);
     // This extra route owns the transport, which keeps it alive while its endpoints are served.
     let router = peer.router();
     let keep_alive = move || ready(peer.speaks_etcd().to_string());
@@ -165,10 +165,10 @@ fn an_etcdd_only_cluster_uses_the_native_transport_and_probes_no_peer() {
 fn switching_to_mixed_keeps_connections_and_switching_back_stops_the_probes() {
     let fixture =
         Fixture::new(migrated_status(), |runtime| etcdd_endpoints(migrated_status(), runtime));
-    fixture.local.set_standing(mixed_status());
+    fixture.local.set_mixed_status(mixed_status());
     fixture.assert_native_round_trip("opened");
     fixture.wait_for_probe(PeerProgram::Etcdd(migrated_status()));
-    fixture.local.set_standing(migrated_status());
+    fixture.local.set_mixed_status(migrated_status());
     assert!(fixture.local.state.lock().probes.is_empty());
     assert_eq!(fixture.local.program(PEER), None);
     fixture.assert_native_round_trip("closed");

@@ -40,7 +40,7 @@ fn tls_settings(temp_dir: &TempDir) -> Settings {
 fn pair(runtime: &Runtime, security: &Settings) -> [TestMember; 2] {
     let members = [1, 2].map(|id| TestMember::start(runtime, id, security));
     for member in &members {
-        member.etcd.set_standing(mixed_status());
+        member.etcd.set_mixed_status(mixed_status());
         member.etcd.set_peers(&[members[0].peer.clone(), members[1].peer.clone()]);
     }
     members
@@ -143,7 +143,7 @@ fn streams_carry_messages_until_the_cluster_becomes_etcdd_only() {
     send_until_delivered(&one, &two, Lane::Append, MessageType::MsgAppResp);
     send_until_delivered(&one, &two, Lane::Heartbeat, MessageType::MsgHeartbeat);
     assert!(two.etcd.traffic(NodeId(1)).unwrap().received_bytes > 0);
-    one.etcd.set_standing(MixedStatus::default());
+    one.etcd.set_mixed_status(MixedStatus::default());
     until("the streams have ended", || two.etcd.connected(NodeId(1)).is_none());
 }
 
@@ -152,7 +152,7 @@ fn an_unlisted_member_is_reached_at_the_urls_that_it_advertises() {
     let runtime = runtime();
     let [one, _two] = pair(&runtime, &Settings::default());
     let three = TestMember::start(&runtime, 3, &Settings::default());
-    three.etcd.set_standing(mixed_status());
+    three.etcd.set_mixed_status(mixed_status());
     three.etcd.set_peers(&[one.peer.clone(), three.peer.clone()]);
     send_until_delivered(&three, &one, Lane::Heartbeat, MessageType::MsgHeartbeat);
     assert!(one.etcd.is_unlisted_peer(NodeId(3)) && !one.etcd.is_unlisted_peer(NodeId(2)));
@@ -181,7 +181,7 @@ fn a_snapshot_fails_if_the_peer_stops_reading() {
     let runtime = runtime();
     let one = TestMember::start(&runtime, 1, &Settings::default());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    one.etcd.set_standing(mixed_status());
+    one.etcd.set_mixed_status(mixed_status());
     let urls = vec![format!("http://{}", silent.local_addr().unwrap())];
     one.etcd.set_peers(&[Peer { id: NodeId(2), urls }]);
     // This is more than the socket buffers hold.
@@ -244,7 +244,7 @@ fn invalid_requests_get_the_same_http_statuses_as_from_etcd() {
     one.etcd.set_removed(&[NodeId(2)]);
     assert_eq!(one.status_of(STREAM, &peer_headers(2), b""), 410);
     assert_eq!(one.status_of("POST /raft", &peer_headers(2), &heartbeat), 403);
-    one.etcd.set_standing(MixedStatus::default());
+    one.etcd.set_mixed_status(MixedStatus::default());
     assert_eq!(one.status_of(STREAM, &peer_headers(2), b""), 410);
     assert_eq!(one.status_of("POST /raft", &peer_headers(2), &heartbeat), 403);
     for request in [STREAM, "POST /raft", "POST /leases", "GET /raft/probing"] {
@@ -288,7 +288,7 @@ fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
     let member = TestMember::start(&runtime, 1, &Settings::default());
     assert!(matches!(probe(&member.peer.urls), Err(ProbeError::Absent(_))));
     assert_eq!(member.status_of("POST /leases", &[], b""), 503, "404 would expire the lease");
-    member.etcd.set_standing(mixed_status());
+    member.etcd.set_mixed_status(mixed_status());
     assert_eq!(probe(&member.peer.urls), Ok(PeerProgram::Etcdd(mixed_status())));
 
     let security = tls_settings(&temp_dir);

@@ -17,7 +17,8 @@ fn digest(stored: u32) -> Digest {
     Digest { stored, ..Digest::default() }
 }
 
-/// Fetches a copy for member 1. The other voters report `hashes`. They always send a copy with hash 1.
+/// Fetches a copy for member 1. The other voters report `hashes`. They always send a copy with hash
+/// 1.
 fn fetch(hashes: &[u32]) -> Result<Marker, RepairError> {
     let mut io = TaskIo::new(Time::ZERO, NodeId(1), 0);
     let mut fetch = CopyFetch::start(&mut io, (1..).map(NodeId).take(hashes.len() + 1).collect());

@@ -67,7 +67,7 @@ fn the_encoding_matches_prost() {
         }
         assert_records(&expected, &records);
         let copied: Records = expected.iter().collect();
-        assert_eq!(records, copied, "the pieces differ");
+        assert_eq!(records, copied, "the chunks differ");
         assert_records(&expected, &copied);
         let response = RangeResponse { kvs: records, ..RangeResponse::default() };
         assert_eq!(RangeResponse::decode(&*response.encode_to_vec()), Ok(response));

@@ -130,14 +130,14 @@ impl V2Watchers {
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
         let read_permits = Arc::clone(&self.read_permits);
-        let handle = self.shared.handle.clone();
+        let keyspace = self.shared.keyspace.clone();
         // Read in a separate task, so that a client that stops polling cannot hold on to a permit.
         // Dropping the `JoinSet` aborts the task.
         let mut task = JoinSet::new();
         task.spawn(async move {
             let _permit = read_permits.acquire().await.map_err(|_| host::Error::Stopped)?;
-            let reader_handle = handle.clone();
-            handle.keyspace().read_next(move || read(&reader_handle.keyspace().published())).await
+            let reader = keyspace.clone();
+            keyspace.read_next(move || read(&reader.published())).await
         });
         let result = task.join_next().await.and_then(Result::ok).ok_or_else(error::stopped)?;
         result.map_err(error::from_read_error)?.map_err(error::from_refusal)

@@ -103,7 +103,7 @@ impl WatchEncoder {
 
     /// Creates an encoder for a response without events.
     pub(super) fn without_events(envelope: WatchResponse) -> Self {
-        let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
+        let delivery = Delivery { revisions: Vec::new(), previous: false, fragment: false };
         Self {
             envelope,
             delivery,
@@ -214,7 +214,7 @@ impl WatchEncoder {
             return None;
         }
         if self.retained.is_none() {
-            let with_previous = self.delivery.picked.first().filter(|_| self.delivery.previous);
+            let with_previous = self.delivery.revisions.first().filter(|_| self.delivery.previous);
             let first_revision = (self.stored.as_ref().map(|stored| stored.revision))
                 .or(with_previous.map(|events| events.changes.revision));
             self.retained = first_revision.map(|first| RetainedSnapshot::new(source, first));
@@ -246,7 +246,7 @@ impl WatchEncoder {
     /// Returns the remaining events that are in memory.
     fn in_memory_events(&self) -> impl Iterator<Item = PendingEvent<'_>> {
         let (current_revision_index, events_done) = self.next_position;
-        self.delivery.picked.iter().enumerate().skip(current_revision_index).flat_map(
+        self.delivery.revisions.iter().enumerate().skip(current_revision_index).flat_map(
             move |(revision_index, revision_events)| {
                 let first = if revision_index == current_revision_index { events_done } else { 0 };
                 let revision = revision_events.changes.revision;

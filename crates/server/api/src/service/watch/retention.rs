@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use host::MemberHandle;
+use host::Keyspace;
 use parking_lot::Mutex;
 use state::Snapshot;
 use tokio::time::sleep;
@@ -41,10 +41,10 @@ impl RetainedSnapshot {
 
     /// Keeps the snapshot current until a compaction removes values of the response. The client
     /// then has as much time to read the response as for a long range.
-    pub(super) async fn maintain(self, handle: MemberHandle) {
+    pub(super) async fn maintain(self, keyspace: Keyspace) {
         loop {
             sleep(REFRESH_INTERVAL).await;
-            if !self.refresh(&handle.keyspace().published().snapshot) {
+            if !self.refresh(&keyspace.published().snapshot) {
                 break;
             }
         }

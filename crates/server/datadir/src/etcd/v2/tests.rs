@@ -105,7 +105,7 @@ fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
         learners_max: 1,
         stores: stores(),
     };
-    adopt(&adoption, &mut |_| {}).unwrap();
+    adopt(&adoption, &mut |_| Ok(crate::etcd::ConversionPeers::Stopped), &mut |_| {}).unwrap();
     check_nodes(&root);
 
     let save = SnapshotSave { data_dir: root.clone(), wal_dir: None, file: file.clone() };

@@ -100,8 +100,8 @@ fn event(kind: EventKind, value: &[u8]) -> Event {
 
 fn events(events: Vec<Event>, previous: bool, fragment: bool) -> Body {
     let changes = Arc::new(Changes { revision: Revision(9), events });
-    let picked = vec![RevisionEvents { changes, places: None }];
-    Body::Events(Delivery { picked, previous, fragment })
+    let revisions = vec![RevisionEvents { changes, places: None }];
+    Body::Events(Delivery { revisions, previous, fragment })
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn deliveries(
     ] {
         let key = key.into();
         let range_end = range_end.into();
-        let filters = Filters { puts: false, deletes };
+        let filters = Filters { omits_puts: false, omits_deletes: deletes };
         let id = WatchId(0);
         let start = Revision(0);
         let previous = true;
