@@ -46,7 +46,7 @@ fn wait_until_out_of_service(cluster: &Cluster, position: usize) -> String {
 }
 
 /// Creates a history for which the hashes of etcd and of release 0.1.2 differ.
-pub(crate) fn delete_all_and_put_one(etcdctl: &Etcdctl) {
+fn delete_all_and_put_one(etcdctl: &Etcdctl) {
     run_all(etcdctl, "put a 1; put a 2; put b 1; compact 4 --physical");
     etcdctl.run_with_input(&["txn"], "\ndel a --from-key\nput a 3\n\n\n");
 }

@@ -65,8 +65,8 @@ const JOIN_ENDPOINTS: [(&str, &str, &str); 4] = [
     ("PUT /reachability", r#"{"secret": "x", "name": "a", "peer_url": ""}"#, "does not know"),
 ];
 
-const UNKNOWN_CREDENTIAL: &str =
-    r#""credential": {"secret": "x", "name": "a", "peer_url": "https://a.invalid:1"}"#;
+const UNKNOWN_CREDENTIAL: &str = r#""timeline": "", "proofs": [],
+    "credential": {"secret": "x", "name": "a", "peer_url": "https://a.invalid:1"}"#;
 
 /// A request that any RPC can decode. It has the first field of `UsageRequest` and the second of
 /// `BackupFactsRequest`, and both stay empty for other RPCs.

@@ -45,7 +45,9 @@ impl StolenDisk {
         let byte = |at: usize| u8::from_str_radix(&own[at..at + 2], 16).expect("it is hexadecimal");
         // The encoded public key ends with the elliptic curve point, which has 65 bytes.
         let keys = vec![Vec::from_iter((own.len() - 130..own.len()).step_by(2).map(byte)); 3];
-        Self(json!({ "credential": credential, "proofs": proofs, "keys": keys }).to_string())
+        let request =
+            json!({ "credential": credential, "timeline": "", "proofs": proofs, "keys": keys });
+        Self(request.to_string())
     }
 
     /// Whether `voter` issues certificates for this disk. The client trusts any server, as an
@@ -54,7 +56,9 @@ impl StolenDisk {
         let stream = TlsClient::from_pem(None).connect(&voter.host, voter.port + 1, "etcdd-join");
         let response =
             stream.and_then(|stream| http_exchange(stream, "PUT /certificates", &self.0));
-        response.is_ok_and(|it| it.contains("CERTIFICATE"))
+        let response = response.unwrap_or_default();
+        assert!(!response.contains("the request is malformed"), "{response}");
+        response.contains("CERTIFICATE")
     }
 }
 

@@ -78,7 +78,10 @@ fn finishing_an_upgrade_corrects_the_hash_and_continues_backups() {
     let status = etcdctl.run(&["upgrade", "status"]);
     assert!(status.contains("waiting: "), "{status}");
     assert!(status.contains("next: `etcdctl upgrade finish`"), "{status}");
-    crate::beside::delete_all_and_put_one(&etcdctl);
+    etcdctl.run(&["put", "a", "1"]);
+    etcdctl.run(&["put", "a", "2"]);
+    etcdctl.run(&["compact", "6", "--physical"]);
+    etcdctl.run_with_input(&["txn"], "\ndel \"\" --from-key\nput a 3\n\n\n");
     let old_hash = etcdctl.run(&["endpoint", "hashkv"]);
     let target = cluster.path().join("backups");
     let target = target.to_str().expect("the path is text");

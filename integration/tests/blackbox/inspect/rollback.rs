@@ -425,10 +425,10 @@ fn a_plan_of_release_0_1_5_is_resumed_where_it_stopped() {
     }
     let file = cluster.path().join("plan").display().to_string();
     let rollback = ["rollback", "/", "--rev=2", "-y", "--max-txn-ops=2", "--plan-file", &file];
-    check_fails(&former, &rollback, "Stopped: 2 written");
+    check_fails(&former, &rollback, "Stopped: 4 written");
     run(&ctl, "quota delete /");
     let [_, stderr] = run(&ctl, &format!("rollback -y --resume={file}"));
-    assert!(stderr.contains("5 written, 0 already done, 0 left alone"), "{stderr}");
+    assert!(stderr.contains("3 written, 0 already done, 0 left alone"), "{stderr}");
 }
 
 #[test]

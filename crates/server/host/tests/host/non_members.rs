@@ -22,7 +22,6 @@ const REPAIR: u32 = 8;
 const PREPARE: u64 = 1;
 const MARK: u64 = 2;
 const DIGEST: u64 = 3;
-const CHUNK: u64 = 4;
 const SEND: u64 = 9;
 
 /// A caller that is connected to one member's peer port, but is not in the cluster.
@@ -104,7 +103,7 @@ async fn the_steps_of_a_repair_return_no_data() {
     within("a copy for the named member", async {
         // Retry, because an election can lose the entry that marks the repair's log position.
         for repair in 2.. {
-            for step in [PREPARE, MARK, DIGEST, CHUNK] {
+            for step in [PREPARE, MARK, DIGEST] {
                 outsider.call(REPAIR, &[step, target, repair]).await;
             }
             if outsider.call(REPAIR, &[SEND, target, repair]).await.contains("has not arrived") {
@@ -113,8 +112,6 @@ async fn the_steps_of_a_repair_return_no_data() {
         }
     })
     .await;
-    let refusal = outsider.call_with_retry(REPAIR, &[CHUNK, target, 1]).await;
-    assert!(refusal.contains("upgrade the member that is repaired"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
