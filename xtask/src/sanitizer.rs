@@ -5,9 +5,9 @@ use std::process::Command;
 
 use crate::build::{cargo, run_command, target, workspace_root};
 
-/// The packages with unsafe code. A test in `tidy` checks that the list is complete.
-pub(crate) const PACKAGES: [&str; 5] =
-    ["etcdd", "etcdd-fuzz", "etcdd-identity", "etcdd-profile", "etcdd-tls"];
+/// The server, and the packages with unsafe code. A test in `tidy` checks that none is missing.
+pub(crate) const PACKAGES: [&str; 6] =
+    ["etcdd", "etcdd-allocator", "etcdd-fuzz", "etcdd-identity", "etcdd-profile", "etcdd-tls"];
 
 /// Runs the tests of the packages with unsafe code.
 pub(crate) fn test() -> Result<(), String> {

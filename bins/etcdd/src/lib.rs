@@ -2,7 +2,6 @@
 //! [`member::run_of`], unless the first argument is a subcommand: `gateway`, `grpc-proxy`, `init`,
 //! `join`, `move` or `verify`.
 
-mod allocator;
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
 mod command;
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]
@@ -14,5 +13,8 @@ mod gateway;
 mod grpc_proxy;
 #[cfg(feature = "init")]
 mod setup;
+
+// Linking the crate installs the allocator.
+use allocator as _;
 
 pub use entry::run;

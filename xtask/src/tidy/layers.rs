@@ -242,6 +242,7 @@ const LAYERS: &[Layer] = &[
     // Code that servers share, and data directories.
     layer("crates/server/metrics", &[], &[]),
     layer("crates/server/profile", &[], &[]),
+    layer("crates/server/allocator", &["crates/server/profile"], &[]),
     layer("crates/server/identity", &["crates/etcd/go", "crates/etcd/tls"], &[]),
     layer(
         "crates/server/listen",
@@ -675,6 +676,7 @@ const LAYERS: &[Layer] = &[
             "crates/etcd/tls",
             "crates/etcd/urls",
             "crates/release",
+            "crates/server/allocator",
             "crates/server/autopilot",
             "crates/server/config",
             "crates/server/forwarder",

@@ -4,10 +4,10 @@ use super::{Violation, source::Source, workspace::Workspace};
 
 /// The files that may contain `unsafe`, each with the reason.
 const UNSAFE: &[(&str, &str)] = &[
-    ("bins/etcdd/src/allocator.rs", "implements an allocator"),
     ("crates/etcd/tls/src/x509/keys.rs", "AWS-LC is called for a curve that `aws-lc-rs` lacks"),
     ("crates/etcd/tls/src/x509/rsa.rs", "AWS-LC is called for RSA keys that `aws-lc-rs` rejects"),
     ("crates/server/identity/src/pss.rs", "AWS-LC is called for salts that `aws-lc-rs` rejects"),
+    ("crates/server/allocator/src/global.rs", "implements an allocator"),
     ("crates/server/profile/benches/allocator.rs", "calls allocators"),
     ("crates/server/profile/src/cpu.rs", "sets a timer"),
     ("crates/server/profile/src/heap.rs", "implements an allocator"),

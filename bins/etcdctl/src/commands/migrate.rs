@@ -136,7 +136,7 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
         let reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
         return Err(CliFailure::new(
             ExitKind::Error,
-            format!("no member has given a hash: {reason}"),
+            format!("no member has given a hash: {reason}; instead of a proxy, use a member"),
         ));
     }
     let text = if format == OutputFormat::Json { as_json(&progress) } else { as_text(&progress) };

@@ -1,7 +1,4 @@
-//! The global allocator, mimalloc.
-//!
-//! A request's messages are allocated on one thread and freed on another. With the system
-//! allocator, these cross-thread allocations account for a fifth of the time of a put.
+//! Wraps mimalloc, and installs it.
 
 #![expect(unsafe_code, reason = "implements an allocator")]
 
@@ -16,7 +13,7 @@ const BLOCK_ALIGN: usize = size_of::<usize>();
 
 #[cfg(feature = "profile")]
 #[global_allocator]
-static ALLOCATOR: member::ProfiledAllocator<Allocator> = member::ProfiledAllocator(Allocator);
+static ALLOCATOR: profile::ProfiledAllocator<Allocator> = profile::ProfiledAllocator(Allocator);
 
 /// Without the `profile` feature, allocations are neither counted nor sampled.
 #[cfg(not(feature = "profile"))]
