@@ -198,6 +198,18 @@ fn cached_reads_see_the_writes_that_bypass_the_proxy() {
 }
 
 #[test]
+fn limits_and_migration_through_the_proxy_of_etcd_say_to_use_a_member() {
+    let cluster = Cluster::start(1);
+    let etcd = Server::at(Tools::installed().etcd_3_7());
+    let proxy = Relay::proxy(&etcd, &cluster.endpoints(), &[]);
+    let etcdctl = cluster.own_etcdctl().to(std::slice::from_ref(&proxy.url));
+    for line in ["quota list", "quota set /a --keys=3", "limit list", "migrate status"] {
+        let error = etcdctl.try_run(&Vec::from_iter(line.split(' '))).expect_err(line);
+        assert!(error.contains("use a member"), "{line}: {error}");
+    }
+}
+
+#[test]
 fn the_proxies_of_etcdd_and_etcd_share_a_leasing_prefix() {
     let cluster = Cluster::start(1);
     let flags = ["--experimental-leasing-prefix=owners/"];

@@ -36,13 +36,8 @@ pub enum Effect {
     LoadRecords,
 
     // 2. Ask the peers whether the member may start.
-    /// Query peer URLs concurrently, and report [`Event::PeersQueried`].
-    QueryPeers {
-        /// The URLs whose timeline reports are needed.
-        timelines: Vec<String>,
-        /// The URLs at which to look for an [older peer](Event::OlderPeerFound).
-        releases: Vec<String>,
-    },
+    /// Fetch the timeline reports at these URLs concurrently, and report [`Event::PeersQueried`].
+    QueryPeers(Vec<String>),
     /// Ask all known machines whether they have a quorum, and report [`Event::QuorumChecked`].
     CheckQuorumLost,
     /// Read how far the stored data reaches (its revision and the end of its log), and the term of
@@ -58,6 +53,9 @@ pub enum Effect {
     Repair,
     /// Open the engine and the Raft log, and report [`Event::Opened`].
     Open,
+    /// Ask the other members that the opened engine lists for their release. Report
+    /// [`Event::OlderPeerFound`] if that applies to one of them, in the cluster with this ID.
+    FindOlderPeer(ClusterId),
     /// Open an engine that has no Raft log, and report [`Event::EngineOpened`].
     OpenEngine,
     /// Fetch the timeline report and the member list at these peer URLs, within
@@ -261,8 +259,6 @@ pub enum Event {
     Probed(Vec<ProbedPeer>),
     /// What runs at the peer URLs.
     PeersQueried {
-        /// The URL of a peer that runs an etcdd release before the previous one.
-        older_peer: Option<String>,
         /// The reports, each with its peer URL.
         reports: Vec<(String, TimelineReport)>,
         /// The URL and the timeline of a machine on which `etcdd init` has restored this cluster.

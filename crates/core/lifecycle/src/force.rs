@@ -100,8 +100,6 @@ pub struct RecoveryInputs {
     pub peer_urls: String,
     /// The peer URLs of the other members in `--initial-cluster`.
     pub initial_peers: Vec<String>,
-    /// The peer URLs of the machines that the autopilot knows.
-    pub machine_peers: Vec<String>,
     /// The members whose peer URLs a restore must use to count as a replacement for the cluster.
     pub restore_scope: RestoreScope,
     /// A random number, for a new token.

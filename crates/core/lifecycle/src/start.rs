@@ -5,8 +5,9 @@
 //!
 //! 1. Wait until no other process uses the data directory, and read its records.
 //! 2. Ask the peers whether the member may start. The tables in [`force`](crate::force) and
-//!    [`fencing`](crate::fencing) apply here, and a peer of an older release stops the start.
-//! 3. Inspect the directory, and convert, repair or open what it has.
+//!    [`fencing`](crate::fencing) apply here.
+//! 3. Inspect the directory, and convert, repair or open what it has. A peer of an older release
+//!    stops the start.
 //! 4. Without data: find the cluster to bootstrap or to join.
 //! 5. Without data: create the engine and the log.
 //! 6. Run the node, serve the peers, and wait until the member has joined.
@@ -214,10 +215,7 @@ impl Lifecycle {
             Event::RecordsLoaded(inputs) => self.on_records_loaded(*inputs),
 
             // 2. Ask the peers whether the member may start.
-            Event::OlderPeerFound(url) | Event::PeersQueried { older_peer: Some(url), .. } => {
-                Err(StartRefusal::OlderPeer(url))
-            }
-            Event::PeersQueried { reports, restored, .. } => {
+            Event::PeersQueried { reports, restored } => {
                 Ok(self.on_timelines_found(&reports, restored))
             }
             Event::QuorumChecked(Ok(())) => Ok(Vec::new()),
@@ -227,6 +225,7 @@ impl Lifecycle {
             // 3. Open the data.
             Event::Inspected(DataDirKind::Etcdd(contents)) => Ok(self.on_inspected(contents)),
             Event::Opened(log) => Ok(self.on_log_opened(log)),
+            Event::OlderPeerFound(url) => Err(StartRefusal::OlderPeer(url)),
             Event::SourceResponded(responses) => Ok(self.on_source_responded(&responses)),
             Event::EngineOpened(Index(0)) => Ok(self.start_without_data()),
             Event::EngineOpened(_) if self.flags.autopilot => {
@@ -275,7 +274,7 @@ impl Lifecycle {
             Effect::ResolveInitialCluster => WaitReason::Discovery,
             Effect::Restore(_) => WaitReason::Restore,
             Effect::FetchMembers(_) => WaitReason::MemberList,
-            Effect::QueryPeers { .. } | Effect::CheckQuorumLost => WaitReason::SuccessorCheck,
+            Effect::QueryPeers(_) | Effect::CheckQuorumLost => WaitReason::SuccessorCheck,
             Effect::ReadHead if !matches!(self.wait_reason, Some(WaitReason::Journal(_))) => {
                 WaitReason::Journal(None)
             }
@@ -386,7 +385,9 @@ impl Lifecycle {
         // the peers to query.
         let distrusts_peers = log.is_bootstrap_only()
             && (log.hard_state.term == log.last.term || self.has_bootstrapped());
-        self.restart(distrusts_peers)
+        // A forced start removes all peers, so their releases do not matter.
+        let check = (!self.flags.force_new).then_some(Effect::FindOlderPeer(log.identity.cluster));
+        check.into_iter().chain(self.restart(distrusts_peers)).collect()
     }
 
     // 4. Without data: find the cluster. `autopilot.rs` has the variant for `--autopilot`.

@@ -170,6 +170,10 @@ pub async fn find_cluster(
             Err(reason) if reason.kind == ConnectErrorKind::NoApplicationProtocol => {
                 failures.push(format!("{url}: {reason}; is this the port for peers?"));
             }
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                foreign_count += 1;
+                failures.push(format!("{url} {}", status.message()));
+            }
             Ok(_) => {
                 foreign_count += 1;
                 // The peer's CA does not match the fingerprint in the join token.

@@ -74,6 +74,9 @@ impl PeerHttpClient<'_> {
         let response = response.map_err(|error| ConnectError::of(&*error))?;
         Ok(match serde_json::from_slice::<Result<T, (i32, String)>>(response.body()) {
             Ok(result) => result.map_err(|(code, message)| Status::new(code.into(), message)),
+            Err(_) if response.status().is_success() => Err(Status::unimplemented(format!(
+                "answers {path} in an unknown format; does it run an etcdd release before 0.1.5?"
+            ))),
             Err(_) => {
                 // The response is not in the expected format, so the peer does not serve this
                 // endpoint.

@@ -304,7 +304,11 @@ async fn fetch_members_from(
 ) -> Result<Membership, PeerHttpError> {
     let response = time::timeout(dialer.timeout, get(url, "/members", dialer)).await;
     let timed_out = |_| PeerHttpError::Timeout { url: url.to_string(), after: dialer.timeout };
-    let response = response.map_err(timed_out)??;
+    parse_membership(&response.map_err(timed_out)??)
+}
+
+/// Parses a peer's response to `/members`.
+pub(crate) fn parse_membership(response: &Response<Bytes>) -> Result<Membership, PeerHttpError> {
     let cluster = response.headers().get("x-etcd-cluster-id");
     let cluster =
         cluster.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok()).map(ClusterId);

@@ -154,9 +154,7 @@ impl StartupDriver<'_> {
             Effect::LoadRecords => self.on_disk(|_, ctx| files::load_records(ctx)).await?,
 
             // 2. Ask the peers whether the member may start.
-            Effect::QueryPeers { timelines, releases } => {
-                recovery_effects::query_peers(ctx, timelines, releases).await?
-            }
+            Effect::QueryPeers(urls) => recovery_effects::query_peers(ctx, urls).await?,
             Effect::CheckQuorumLost => recovery_effects::check_quorum_lost(ctx).await,
             Effect::MeasureData(index) => {
                 self.on_disk(move |_, ctx| Ok(files::measure_data(ctx, index))).await?
@@ -169,6 +167,13 @@ impl StartupDriver<'_> {
             Effect::Inspect => self.on_disk(|_, ctx| files::inspect(ctx)).await?,
             Effect::Repair => repair::run(ctx, port.take_sockets().await?).await.map(done)?,
             Effect::Open => self.on_disk(StartupStorage::open).await?,
+            Effect::FindOlderPeer(cluster) => {
+                let storage = Arc::clone(&self.storage);
+                let read = move |ctx: &MemberContext| storage.lock().possibly_older_members(ctx);
+                let members = run_blocking(ctx, read).await?;
+                let older = older_peers::find(ctx, &members, Some(cluster)).await;
+                older.map_or(Event::Done, Event::OlderPeerFound)
+            }
             Effect::OpenEngine => self.on_disk(StartupStorage::open_engine).await?,
             Effect::AskSourceCluster(urls) => recovery_effects::ask_source_cluster(ctx, urls).await,
             Effect::BeginConversion => self.begin_conversion().await?,
@@ -200,9 +205,8 @@ impl StartupDriver<'_> {
                 Event::Probed(peer_client::probe(members, cluster, patience, ctx.dialer()).await)
             }
             Effect::ProbeReleases(members, cluster, patience) => {
-                let urls = members.iter().flat_map(|member| member.peer_urls.clone()).collect();
-                let probe = peer_client::probe(members, cluster, patience, ctx.dialer());
-                let (older, peers) = tokio::join!(older_peers::find(ctx, urls), probe);
+                let probe = peer_client::probe(members.clone(), cluster, patience, ctx.dialer());
+                let (older, peers) = tokio::join!(older_peers::find(ctx, &members, cluster), probe);
                 older.map_or(Event::Probed(peers), Event::OlderPeerFound)
             }
             Effect::ReadIdentity => {

@@ -330,6 +330,7 @@ impl Fleet<'_> {
             Effect::Save(StartRecord::Wiped(_)) => files.note = Some(RepairMarker::Outdated),
             Effect::CheckChartMark
             | Effect::CommitRepair
+            | Effect::FindOlderPeer(_)
             | Effect::LogRepair
             | Effect::MakeDirectory
             | Effect::Pause(_)

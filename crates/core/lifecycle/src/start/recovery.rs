@@ -54,17 +54,10 @@ impl Lifecycle {
             return self.exit_fenced(record);
         }
         let mut timelines = Vec::from_iter(record.member_urls().cloned());
-        // A forced start removes all peers, so their releases do not matter. Data from before
-        // timelines has no list of voters.
-        let releases = match (is_forced, record.voters.is_empty() && record.timeline.is_unknown()) {
-            (true, _) => Vec::new(),
-            (false, true) => [&inputs.initial_peers[..], &inputs.machine_peers].concat(),
-            (false, false) => record.voters.clone(),
-        };
         if is_forced && record.timeline.is_unknown() {
             timelines.extend_from_slice(&inputs.initial_peers);
         }
-        vec![Effect::QueryPeers { timelines, releases }]
+        vec![Effect::QueryPeers(timelines)]
     }
 
     pub(super) fn on_timelines_found(

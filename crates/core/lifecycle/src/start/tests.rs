@@ -1,7 +1,6 @@
 //! Tests the rows of the startup decision table that the simulator does not reach, because it runs
 //! no etcd.
 
-use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
@@ -10,15 +9,14 @@ use journal::{Fault, FaultKind};
 use raftlog::Identity;
 use state::{Member, Version};
 use transport::PeerProgram;
-use units::{ClusterId, Index, NodeId};
+use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 
 use super::Lifecycle;
-use crate::force::{ForceFlag, RecoveryInputs};
 use crate::peer_versions::{ConversionPeers, ProbeOutcome, ProbedPeer};
 use crate::{
     ConversionStatus, DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause,
-    InitialCluster, Membership, PeerPatience, RepairMarker, StartFlags, StartRecord, StartRefusal,
-    StopReason, WaitReason,
+    InitialCluster, LogSummary, Membership, PeerPatience, RepairMarker, StartFlags, StartRecord,
+    StartRefusal, StopReason, WaitReason,
 };
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
@@ -263,26 +261,21 @@ fn a_start_waits_for_a_locked_directory_and_refuses_one_that_has_vanished() {
 }
 
 #[test]
-fn a_peer_of_an_older_release_stops_a_restart_before_the_data_is_opened_unless_it_is_forced() {
-    let query = |flag| {
-        let mut machine = Lifecycle::new(StartFlags::default());
-        assert_eq!(effects(&mut machine, Event::Done), [Effect::CheckLock, Effect::LoadRecords]);
-        let initial_peers = vec!["http://2".into()];
-        let inputs = RecoveryInputs {
-            flag,
-            has_data: true,
-            has_log: true,
-            initial_peers,
-            ..Default::default()
-        };
-        match machine.next(Event::RecordsLoaded(Box::new(inputs))) {
-            Effect::QueryPeers { releases, .. } => (machine, releases),
-            effect => panic!("{effect:?}"),
-        }
+fn a_peer_of_an_older_release_stops_a_restart_unless_it_is_forced() {
+    let opened = |force_new| {
+        let contents = DataDirContents { has_engine: true, has_log: true, repair_marker: None };
+        let flags = StartFlags { force_new, ..StartFlags::default() };
+        let (mut machine, effect) = inspected(flags, DataDirKind::Etcdd(contents));
+        assert_eq!(effect, Effect::Open);
+        let last = Position { term: Term(2), index: Index(9) };
+        let hard_state = HardState { term: last.term, ..HardState::default() };
+        let log = LogSummary { identity: IDENTITY, start: Position::default(), last, hard_state };
+        let effect = machine.next(Event::Opened(log));
+        (machine, effect)
     };
-    assert!(query(Some(ForceFlag::default())).1.is_empty());
-    let (mut machine, mut releases) = query(None);
-    let found =
-        Event::PeersQueried { older_peer: releases.pop(), reports: Vec::new(), restored: None };
+    assert!(matches!(opened(true).1, Effect::Run(_)));
+    let (mut machine, effect) = opened(false);
+    assert_eq!(effect, Effect::FindOlderPeer(IDENTITY.cluster));
+    let found = Event::OlderPeerFound("http://2".into());
     assert_eq!(machine.next(found), refused(StartRefusal::OlderPeer("http://2".into())));
 }

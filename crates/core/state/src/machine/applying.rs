@@ -179,6 +179,18 @@ impl Machine {
         Ok(machine)
     }
 
+    /// Reads only the members and the command level of an engine. Unlike [`open`](Self::open), this
+    /// never writes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage engine does.
+    pub fn stored_members(backend: &dyn Backend) -> Result<(Members, Level), Fault> {
+        let view = backend.view();
+        let level = read_common_version(&*view)?.map_or(Level::FIRST, |common| common.level);
+        Ok((Members::open(&*view)?, level))
+    }
+
     /// Sets how much memory pending changes may use before a batch is written. This has no effect
     /// on the resulting state.
     #[must_use]

@@ -13,14 +13,13 @@ use lifecycle::force::{ForceFlag, RecoveryInputs};
 use lifecycle::{
     DataDirKind, Event, LogSummary, RepairMarker, RunOptions, SetAsideReason, StartRecord,
 };
-use pki::MachineDir;
 use raftlog::{Identity, Opened};
 use state::{Machine, Member, Version};
 use tracing::{info, warn};
 use transport::Peer;
 use units::{ClusterId, Index, NodeId};
 
-use super::errors;
+use super::{errors, older_peers};
 use crate::context::{MemberContext, OpenedEngine, OpenedStorage};
 use crate::serving::log_lines;
 use crate::timelines;
@@ -41,6 +40,20 @@ impl StartupStorage {
         // space on a full disk, which opening the log may need.
         let log = ctx.open_log_for(&*self.engine(ctx)?.0)?;
         Ok(Event::Opened(LogSummary::of(self.log.insert(log))))
+    }
+
+    /// Returns the members that the engine lists, unless its command level excludes older releases.
+    pub(super) fn possibly_older_members(
+        &mut self,
+        ctx: &MemberContext,
+    ) -> Result<Vec<Member>, Error> {
+        Ok(match Machine::stored_members(&*self.engine(ctx)?.0) {
+            Ok((members, level)) if level < older_peers::LEVEL_OF_0_1_5 => {
+                members.current.into_values().collect()
+            }
+            // Running the member reads the same records, and then handles a fault as damage.
+            Ok(_) | Err(_) => Vec::new(),
+        })
     }
 
     pub(super) fn open_engine(&mut self, ctx: &MemberContext) -> Result<Event, Error> {
@@ -175,9 +188,6 @@ fn recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
     );
     let others = initial_members.into_iter().filter(|member| member.name != config.name);
     // A member that has data can start without the list of machines, so a read error is ignored.
-    let machine_dir = config.autopilot.machine_dir.clone().map(MachineDir);
-    let machines = machine_dir.and_then(|directory| directory.peers().ok()).unwrap_or_default();
-    let machines = machines.iter().chain(&config.autopilot.peers);
     Ok(RecoveryInputs {
         flag: config.recovery.force_new.then(|| ForceFlag {
             is_one_shot: config.is_force_one_shot(),
@@ -192,7 +202,6 @@ fn recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
         has_log: contents.is_some_and(|it| it.has_log),
         peer_urls: config.peers.advertise_urls.to_strings().join(","),
         initial_peers: others.flat_map(|member| member.peer_urls).collect(),
-        machine_peers: machines.map(ToString::to_string).collect(),
         restore_scope: timelines::restore_scope(config),
         random: (random_id() >> 32) as u32,
     })

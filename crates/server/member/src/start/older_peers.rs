@@ -15,32 +15,49 @@ use autopilot::conflicts;
 use futures_util::future::join_all;
 use hyper::StatusCode;
 use serde_json::Value;
-use state::Member;
+use state::{Level, Member};
 use tokio::time::timeout;
+use units::ClusterId;
 use urls::Url;
 
 use crate::context::MemberContext;
-use crate::peer_client::{PeerDialer, PeerHttpError, get};
+use crate::peer_client::{PeerDialer, PeerHttpError, get, parse_membership};
 
-/// Returns the first of `urls` at which a member of this cluster runs an older release.
-pub(super) async fn find(ctx: &MemberContext, urls: Vec<String>) -> Option<String> {
+/// The command level that 0.1.5 introduced. A cluster at this level has no older members.
+pub(super) const LEVEL_OF_0_1_5: Level = Level::BACKUPS;
+
+/// Returns the first peer URL of `members` at which an older release runs. It must list this
+/// member, and be in `cluster` if that is known.
+pub(super) async fn find(
+    ctx: &MemberContext,
+    members: &[Member],
+    cluster: Option<ClusterId>,
+) -> Option<String> {
     let dialer = &ctx.dialer();
     let own_urls = &ctx.config.peers.advertise_urls.to_strings();
     let check = async |url: String| {
         let parsed = url.parse().ok()?;
-        timeout(dialer.timeout, is_older(&parsed, own_urls, dialer)).await.ok()??.then_some(url)
+        let is_older = is_older(&parsed, own_urls, cluster, dialer);
+        timeout(dialer.timeout, is_older).await.ok()??.then_some(url)
     };
+    let mut urls = Vec::from_iter(members.iter().flat_map(|member| member.peer_urls.clone()));
     // The member's own port does not respond yet.
-    let others = urls.into_iter().filter(|url| !own_urls.contains(url));
-    join_all(others.map(check)).await.into_iter().flatten().next()
+    urls.retain(|url| !own_urls.contains(url));
+    join_all(urls.into_iter().map(check)).await.into_iter().flatten().next()
 }
 
 /// Returns `None` if the responses are inconclusive.
-async fn is_older(url: &Url, own_urls: &[String], dialer: &PeerDialer<'_>) -> Option<bool> {
+async fn is_older(
+    url: &Url,
+    own_urls: &[String],
+    cluster: Option<ClusterId>,
+    dialer: &PeerDialer<'_>,
+) -> Option<bool> {
     let list = get(url, "/members", dialer).await.ok()?;
-    let members: Vec<Member> = serde_json::from_slice(list.body()).ok()?;
-    let mut listed_urls = members.iter().flat_map(|member| &member.peer_urls);
+    let membership = parse_membership(&list).ok()?;
+    let mut listed_urls = membership.members.iter().flat_map(|member| &member.peer_urls);
     if list.headers().contains_key(proto::RELEASE_HEADER)
+        || cluster.is_some_and(|cluster| cluster != membership.cluster)
         || !listed_urls.any(|listed| own_urls.contains(listed))
     {
         return Some(false);

@@ -8,24 +8,17 @@ use lifecycle::Event;
 use lifecycle::source_cluster::{RESPONSE_TIMEOUT, SourceResponse};
 use tokio::time::timeout;
 
-use super::older_peers;
 use crate::context::MemberContext;
 use crate::{peer_client, timelines};
 
-/// Fetches the timeline reports, looks for a known machine that has restored this cluster, and
-/// looks for a peer of an older release.
-pub(super) async fn query_peers(
-    ctx: &MemberContext,
-    timeline_urls: Vec<String>,
-    release_urls: Vec<String>,
-) -> Result<Event, Error> {
+/// Fetches the timeline reports, and looks for a known machine that has restored this cluster.
+pub(super) async fn query_peers(ctx: &MemberContext, urls: Vec<String>) -> Result<Event, Error> {
     let record = ctx.recovery_files().timeline()?;
-    let (reports, restored, older_peer) = tokio::join!(
-        timelines::fetch_reports(ctx, timeline_urls),
-        lineage::find_restored(&ctx.config, &record),
-        older_peers::find(ctx, release_urls)
+    let (reports, restored) = tokio::join!(
+        timelines::fetch_reports(ctx, urls),
+        lineage::find_restored(&ctx.config, &record)
     );
-    Ok(Event::PeersQueried { older_peer, reports, restored })
+    Ok(Event::PeersQueried { reports, restored })
 }
 
 /// Asks the voters at `urls` concurrently, and omits those that do not respond in time.

@@ -128,11 +128,10 @@ impl DisasterRun<'_> {
         Ok(Some(match effect {
             Effect::CheckLock => Event::LockChecked { locked_path: None, has_member_dir: true },
             Effect::LoadRecords => Event::RecordsLoaded(Box::new(self.recovery_facts(at))),
-            Effect::QueryPeers { timelines: urls, .. } => {
+            Effect::QueryPeers(urls) => {
                 let report =
                     |url: String| self.receive_report(at, &url).map(|report| (url, report));
                 Event::PeersQueried {
-                    older_peer: None,
                     reports: urls.into_iter().filter_map(report).collect(),
                     restored: None,
                 }

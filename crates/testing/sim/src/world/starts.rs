@@ -125,7 +125,8 @@ impl World {
             Effect::Probe(members, ..) | Effect::ProbeReleases(members, ..) => {
                 return Ok(Event::Probed(self.probe(members)));
             }
-            Effect::MakeDirectory
+            Effect::FindOlderPeer(_)
+            | Effect::MakeDirectory
             | Effect::ResumeLocalCopy(_)
             | Effect::Save(
                 StartRecord::NoHighWaterMark | StartRecord::NoMarker(_) | StartRecord::NoTimeline,
