@@ -7,6 +7,7 @@ mod files;
 mod history;
 mod host;
 mod in_place;
+mod older_peers;
 mod operator;
 mod refusals;
 mod released;

@@ -73,7 +73,7 @@ const OPTIONAL: &[&str] = &["_fjall", "_redb", "_rocksdb", "_sled", "over_quic",
 
 /// Black-box tests of the docs, rollbacks, the audit log, and compatibility with releases.
 const CI_BLACKBOX: &[&str] =
-    &["audit::", "docs::", "inspect::rollback", "released::", "release_0_1_5"];
+    &["audit::", "docs::", "inspect::rollback", "older_peers::", "released::", "release_0_1_5"];
 
 /// Tests that need PostgreSQL or etcd 3.6, which CI does not install.
 const NOT_IN_CI: &[&str] = &["a_journal", "a_mixed_cluster", "equal_states"];

@@ -180,7 +180,7 @@ impl DisasterRun<'_> {
                 self.disk_mut(at).force = record;
                 Event::Done
             }
-            Effect::LogForce(_) | Effect::ServePeers => Event::Done,
+            Effect::FindOlderPeer(_) | Effect::LogForce(_) | Effect::ServePeers => Event::Done,
             Effect::Exit { refusal, next } => {
                 let is_fenced = matches!(refusal, Some(StartRefusal::Fenced(_)));
                 ensure!(
