@@ -5,9 +5,9 @@ use std::process::Command;
 
 use crate::build::{cargo, run_command, target, workspace_root};
 
-/// The server, and the packages with unsafe code. A test in `tidy` checks that none is missing.
-pub(crate) const PACKAGES: [&str; 6] =
-    ["etcdd", "etcdd-allocator", "etcdd-fuzz", "etcdd-identity", "etcdd-profile", "etcdd-tls"];
+/// The packages with unsafe code. A test in `tidy` checks that the list is complete.
+pub(crate) const PACKAGES: [&str; 5] =
+    ["etcdd-allocator", "etcdd-fuzz", "etcdd-identity", "etcdd-profile", "etcdd-tls"];
 
 /// Runs the tests of the packages with unsafe code.
 pub(crate) fn test() -> Result<(), String> {
@@ -20,8 +20,8 @@ pub(crate) fn command(subcommand: &str) -> Result<Command, String> {
     // With an explicit target, build scripts and macros are not instrumented.
     let mut command = cargo(&format!("{subcommand} --target={}", triple()));
     command.args(PACKAGES.map(|package| format!("--package={package}")));
-    // The smoke tests of `etcdd` run these binaries.
-    command.args(["--package=etcdd-etcdctl", "--package=etcdd-etcdutl"]);
+    // The smoke tests of `etcdd` run that code in these binaries.
+    command.args(["--package=etcdd", "--package=etcdd-etcdctl", "--package=etcdd-etcdutl"]);
     command.arg("--features=etcdd-fuzz/libfuzzer").env("CARGO_TARGET_DIR", target_dir()?);
     // Stable Rust ships the sanitizer's runtime, but its flag is unstable.
     command.env("RUSTC_BOOTSTRAP", "1").env("RUSTFLAGS", "-Zsanitizer=address");
