@@ -7,7 +7,7 @@ use backend::{MemBackend, MemDisk};
 use bytes::Bytes;
 use fastrand::Rng;
 use prost_reflect::DescriptorPool;
-use state::{CommonVersion, Config, LeaseConfig, Level, Machine, Version};
+use state::{CommonVersion, Config, LeaseConfig, Level, ReplicatedState, Version};
 use units::{Entry, EntryKind, Index, NodeId, Term, Time};
 
 use crate::input::{join, number, pick, pick_word, several, split};
@@ -104,7 +104,7 @@ pub(crate) fn check_entries(input: &[u8]) -> bool {
         common = CommonVersion { version: etcd_version(minor), level: Level::FIRST };
         state::mixed::seed(&*backend, common.version).expect("the engine has no faults");
     }
-    let mut machine = Machine::open(backend.clone(), CONFIG).expect("the engine is new");
+    let mut machine = ReplicatedState::open(backend.clone(), CONFIG).expect("the engine is new");
     let first = [&[0], &*state::encode(&common.command())].concat();
     let all = [&*first].into_iter().chain(sections[1..].iter().copied());
     for (index, (kind, data)) in (1..).zip(all.filter_map(<[u8]>::split_first)) {
@@ -122,10 +122,11 @@ pub(crate) fn check_entries(input: &[u8]) -> bool {
             return false;
         }
     }
-    let revision = machine.published().snapshot.revision();
+    let revision = machine.published().keys.revision();
     drop(machine);
-    let machine = Machine::open(backend, CONFIG).expect("the machine reads what it has written");
-    assert_eq!(machine.published().snapshot.revision(), revision);
+    let machine =
+        ReplicatedState::open(backend, CONFIG).expect("the machine reads what it has written");
+    assert_eq!(machine.published().keys.revision(), revision);
     true
 }
 

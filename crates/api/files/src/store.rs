@@ -7,7 +7,7 @@ use datadir::StateCopy;
 use parking_lot::{Mutex, MutexGuard};
 use proto::etcdserverpb::ResponseHeader;
 use services::Status;
-use state::{Fault, Machine, Published, Refusal};
+use state::{Fault, Published, Refusal, ReplicatedState};
 
 use crate::error::refusal_status;
 use crate::scratch::ScratchDir;
@@ -22,7 +22,7 @@ struct OpenCopy {
     header: ResponseHeader,
     /// The immutable view of the state that reads use.
     published: Arc<Published>,
-    machine: Mutex<Machine>,
+    machine: Mutex<ReplicatedState>,
     _scratch: ScratchDir,
 }
 
@@ -32,7 +32,7 @@ impl ReadOnlyStore {
         let header = ResponseHeader {
             cluster_id: copy.identity.map_or(0, |identity| identity.cluster.0),
             member_id: copy.identity.map_or(0, |identity| identity.node.0),
-            revision: published.snapshot.revision().0,
+            revision: published.keys.revision().0,
             raft_term: published.applied.term.0,
         };
         let source = source.to_owned();
@@ -50,7 +50,7 @@ impl ReadOnlyStore {
     }
 
     /// Locks the state machine, which holds the leases.
-    pub(crate) fn machine(&self) -> MutexGuard<'_, Machine> {
+    pub(crate) fn machine(&self) -> MutexGuard<'_, ReplicatedState> {
         self.0.machine.lock()
     }
 

@@ -53,7 +53,7 @@ pub struct Selection<'a> {
     /// Stop after the revision in which the scan exceeds this many bytes, selected or not.
     pub read_bytes_max: usize,
     /// The memory limit for the events of one revision. The result ends before a revision that
-    /// exceeds it; use [`Snapshot::each_change`](crate::Snapshot::each_change) to read that one.
+    /// exceeds it; use [`KeyView::each_change`](crate::KeyView::each_change) to read that one.
     pub revision_bytes_max: usize,
 }
 
@@ -91,7 +91,7 @@ pub enum EventKind {
 }
 
 /// The state of a key before the revision that an event belongs to, with all changes of that
-/// revision undone. [`Snapshot::previous`](crate::Snapshot::previous) reads it.
+/// revision undone. [`KeyView::previous`](crate::KeyView::previous) reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Previous {
     /// The key did not exist.
@@ -137,7 +137,7 @@ impl StoredChange<'_> {
     }
 
     /// Copies the change into an [`Event`]. [`Event::previous`] is valid only after a call to
-    /// [`Snapshot::resolve_previous`](crate::Snapshot::resolve_previous).
+    /// [`KeyView::resolve_previous`](crate::KeyView::resolve_previous).
     #[must_use]
     pub fn event(&self) -> Event {
         decode_event(self.at, &self.version, &self.meta)
@@ -178,7 +178,7 @@ pub(crate) fn shared_key(encoded: &Bytes, record: &KeyValue<'_>) -> Bytes {
 }
 
 impl Reader<'_> {
-    /// See [`Snapshot::select`](crate::Snapshot::select).
+    /// See [`KeyView::select`](crate::KeyView::select).
     pub(crate) fn select(
         &self,
         from: Revision,
@@ -235,7 +235,7 @@ impl Reader<'_> {
         Ok((selected.into_iter().map(Arc::new).collect(), complete_through))
     }
 
-    /// See [`Snapshot::each_change`](crate::Snapshot::each_change).
+    /// See [`KeyView::each_change`](crate::KeyView::each_change).
     ///
     /// # Errors
     ///

@@ -14,7 +14,7 @@ use crate::group::Group;
 use crate::record::{KeyValue, Record};
 use crate::revision::RevisionKey;
 use crate::size;
-use crate::store::Snapshot;
+use crate::store::KeyView;
 use crate::tables::{
     COMPACT_FINISHED, COMPACT_SCHEDULED, CURRENT, HEADS, KEYSPACE, KeyHead, LiveFields,
     PLAIN_KEY_BYTES_MAX, REVISIONS, StoredVersion, corrupt_table, scan, write_deleted_head,
@@ -63,7 +63,7 @@ impl Stored {
     }
 }
 
-impl Snapshot {
+impl KeyView {
     /// Visits all versions, oldest first, as entries of the `key` bucket.
     ///
     /// # Errors

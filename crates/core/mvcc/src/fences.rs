@@ -31,7 +31,7 @@ const BLOCK_HEADS_MIN: u32 = BLOCK_HEADS_MAX / 8;
 const CHUNK_FENCES: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The fences of all blocks. Cloning is cheap: a batch copies the chunks that it changes, and
-/// shares the others with older snapshots.
+/// shares the others with older views.
 #[derive(Clone, Debug)]
 pub(crate) struct Fences {
     /// The chunks in key order. No chunk is empty. The first fence starts at the empty key.

@@ -23,7 +23,7 @@ use crate::reader::{Reader, Refused, SupersededVersion};
 use crate::record::KeyValue;
 use crate::revision::RevisionKey;
 use crate::size;
-use crate::store::{Snapshot, Store};
+use crate::store::{KeyView, Store};
 use crate::tables::scan;
 use crate::tables::{
     COMPACT_SCHEDULED, CURRENT, HEADS, HISTORY, KEYSPACE, KeyHead, LiveFields, PLAIN_KEY_BYTES_MAX,
@@ -100,16 +100,16 @@ impl Operations {
 }
 
 impl Group {
-    /// Starts a group on top of `snapshot`, which must be the newest. `heads` is the cache that the
+    /// Starts a group on top of `keys`, which must be the newest. `heads` is the cache that the
     /// previous group returned, or an empty one.
     #[must_use]
-    pub fn new(snapshot: &Snapshot, heads: Heads) -> Self {
+    pub fn new(keys: &KeyView, heads: Heads) -> Self {
         Self {
-            overlay: Overlay::new(snapshot.view().clone()),
-            store: Store::clone(snapshot.store()),
+            overlay: Overlay::new(keys.view().clone()),
+            store: Store::clone(keys.store()),
             arena: Arena::new(),
             heads,
-            written_store: snapshot.store().clone(),
+            written_store: keys.store().clone(),
             events: Vec::new(),
             change_count: 0,
             finished_bytes: 0,
@@ -120,13 +120,13 @@ impl Group {
         }
     }
 
-    /// Resumes a command that was interrupted between two [chunks](Self::write_chunk). `snapshot`
+    /// Resumes a command that was interrupted between two [chunks](Self::write_chunk). `keys`
     /// must include the last written chunk. `changes` is the value that [`changes`](Self::changes)
     /// returned when that chunk was written.
     #[must_use]
-    pub fn resume(snapshot: &Snapshot, changes: u32) -> Self {
+    pub fn resume(keys: &KeyView, changes: u32) -> Self {
         let mut group =
-            Self { change_count: changes, has_chunks: true, ..Self::new(snapshot, Heads::new()) };
+            Self { change_count: changes, has_chunks: true, ..Self::new(keys, Heads::new()) };
         // If the command has made changes, the engine already holds its new revision. Step back to
         // the revision before the command.
         group.store.revision.0 -= i64::from(changes > 0);

@@ -1,7 +1,7 @@
 //! etcd's multi-version keyspace: every version of every key, stored in an ordered storage engine.
 //!
 //! ```text
-//!   View ──► Snapshot ──► Reader: get, scan, count, hash       (any thread, any revision)
+//!   View ──► KeyView ──► Reader: get, scan, count, hash        (any thread, any revision)
 //!                │
 //!                └──────► Group: put, delete_range, end ──► Changes   (one owner, sees its writes)
 //!                Heads ─────►│
@@ -89,6 +89,6 @@ pub use overlay::Overlay;
 pub use reader::{Reader, Refused, ScannedRecord, SupersededVersion, Walk};
 pub use record::{Meta, Record};
 pub use revision::RevisionKey;
-pub use store::{Snapshot, Store};
+pub use store::{KeyView, Store};
 pub use tables::{KEY_TABLES, PLAIN_KEY_BYTES_MAX};
 pub use usage::Usage;

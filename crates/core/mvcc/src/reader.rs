@@ -25,7 +25,7 @@ use crate::tables::{
     history_value, read_head, record,
 };
 
-/// Reads one state of the keyspace: that of a snapshot, or the state in the middle of a command.
+/// Reads one state of the keyspace: that of a view, or the state in the middle of a command.
 #[derive(Clone, Copy)]
 pub struct Reader<'a> {
     pub(crate) view: &'a dyn View,

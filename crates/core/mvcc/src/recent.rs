@@ -19,7 +19,7 @@ const OVERHEAD_BYTES: usize = 64;
 /// for every page after the first, because all pages are read at the first page's revision.
 ///
 /// Memory is bounded by two segments: when the newer one is full, it replaces the older one.
-/// Cloning is cheap, because each segment is a linked list that is shared with older snapshots, and
+/// Cloning is cheap, because each segment is a linked list that is shared with older views, and
 /// a write batch only prepends a node.
 #[derive(Clone, Debug)]
 pub(crate) struct RecentKeyChanges {

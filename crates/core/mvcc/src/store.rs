@@ -1,4 +1,4 @@
-//! The keyspace's in-memory state, [`Store`], and the [`Snapshot`] that pairs it with a view of the
+//! The keyspace's in-memory state, [`Store`], and the [`KeyView`] that pairs it with a view of the
 //! storage engine.
 
 use alloc::sync::Arc;
@@ -136,12 +136,12 @@ fn newest_stored_revision(view: &dyn View) -> Result<Revision, Fault> {
 
 /// An immutable state of the keyspace. It is cheap to clone and can be read on any thread.
 #[derive(Clone)]
-pub struct Snapshot {
+pub struct KeyView {
     view: Arc<dyn View>,
     store: Arc<Store>,
 }
 
-impl Snapshot {
+impl KeyView {
     /// Combines a view with the matching in-memory state.
     #[must_use]
     pub fn new(view: Arc<dyn View>, store: Arc<Store>) -> Self {
@@ -299,8 +299,8 @@ impl Snapshot {
     }
 }
 
-impl fmt::Debug for Snapshot {
+impl fmt::Debug for KeyView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Snapshot").field("store", &self.store).finish_non_exhaustive()
+        f.debug_struct("KeyView").field("store", &self.store).finish_non_exhaustive()
     }
 }

@@ -81,7 +81,7 @@ pub fn report_written<E: Environment>(
     environment: &E,
     events: Vec<Event>,
 ) -> Result<(), E::StopReason> {
-    // This thread still holds the log writer, so clear `keep`, which allows inline log writes.
+    // This thread still holds the log writer, so it must not write the log inline.
     let inline = Inline { write_log: false, ..environment.inline() };
     deliver_reports(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
 }

@@ -56,7 +56,7 @@ pub enum WriteRejection {
 ///
 /// Returns the first reason that applies, in the order of the variants of [`WriteRejection`].
 #[inline]
-pub fn admit(state: &Published, write: ProposedWrite<'_>) -> Result<(), WriteRejection> {
+pub fn check_write(state: &Published, write: ProposedWrite<'_>) -> Result<(), WriteRejection> {
     let forbidden = match write {
         ProposedWrite::Command(command, _) => state.forbids(command),
         ProposedWrite::MemberChange(change) => state.forbids_change(change),

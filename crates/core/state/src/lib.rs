@@ -2,8 +2,8 @@
 //! batch to the storage engine atomically.
 //!
 //! ```text
-//!   committed entries ──► Machine::apply ──► engine ──► Published ──► read::range, read::txn, …
-//!                             │                                       (any thread)
+//!   entries ──► ReplicatedState::apply ──► engine ──► Published ──► read::range, read::txn, …
+//!                             │                                     (any thread)
 //!                             ├──► completions     the result of each command
 //!                             ├──► events          for watchers
 //!                             └──► conf_changes    which membership changes take effect
@@ -38,8 +38,8 @@
 //!
 //! # Where to start
 //!
-//! Read [`Machine`], then [`read`]. `codec` decodes commands, and `apply` executes them. `records`
-//! holds everything that is stored other than keys, and `queries` reads keys.
+//! Read [`ReplicatedState`], then [`read`]. `codec` decodes commands, and `apply` executes them.
+//! `records` holds everything that is stored other than keys, and `queries` reads keys.
 
 #![no_std]
 
@@ -85,7 +85,7 @@ pub use config::Config;
 pub use export::{StateExport, TABLES};
 pub use halt::Halt;
 pub use level::{CommonVersion, Level, Version};
-pub use machine::{AppliedBatch, CompactionProgress, Machine, TimeToLive};
+pub use machine::{AppliedBatch, CompactionProgress, ReplicatedState, TimeToLive};
 pub use outcome::{Completion, Outcome};
 pub use published::Published;
 pub use queries::remainder::{JoinParallel, RangeFragment, RangeRemainder};
@@ -105,7 +105,7 @@ pub use tables::applied_position;
 /// A command as it is stored in a log entry. [`CommandOp::of`] identifies what it does.
 pub use proto::etcdserverpb::InternalRaftRequest as Command;
 
-// Re-exported because they appear in the API of `Machine` and `Published`.
+// Re-exported because they appear in the API of `ReplicatedState` and `Published`.
 pub use auth::{self, Auth};
 pub use lease::{Config as LeaseConfig, RemainingTtl, RenewalOutcome};
-pub use mvcc::{Budget, Snapshot};
+pub use mvcc::{Budget, KeyView};

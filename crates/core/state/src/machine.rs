@@ -3,5 +3,5 @@
 mod applying;
 mod leases;
 
-pub use self::applying::{AppliedBatch, CompactionProgress, Machine};
+pub use self::applying::{AppliedBatch, CompactionProgress, ReplicatedState};
 pub use self::leases::TimeToLive;

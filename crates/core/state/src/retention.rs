@@ -3,7 +3,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use mvcc::Snapshot;
+use mvcc::KeyView;
 use proto::etcdserverpb::CompactionRequest;
 use units::{Revision, Time, injected_bug};
 
@@ -106,7 +106,7 @@ impl AutoCompactor {
     pub(crate) fn poll_compaction(
         &mut self,
         now: Time,
-        keyspace: &Snapshot,
+        keyspace: &KeyView,
         is_leader: bool,
     ) -> Option<Command> {
         if now < self.next_check_at {

@@ -9,7 +9,7 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use mvcc::{Changes, EventKind, Interval, LargeRevision, Snapshot};
+use mvcc::{Changes, EventKind, Interval, KeyView, LargeRevision};
 use units::Revision;
 
 use crate::{EventSpan, StreamItem};
@@ -120,8 +120,8 @@ pub enum Event {
     ChangedLarge {
         /// The revision, and the range of keys that it changed.
         summary: LargeRevision,
-        /// A snapshot of the keyspace at that revision.
-        snapshot: Snapshot,
+        /// A view of the keyspace at that revision.
+        keys: KeyView,
     },
 }
 
@@ -188,13 +188,13 @@ pub struct ReadRequest {
     pub token: u64,
     /// The changes that each watcher needs, sorted by their first revision.
     pub wanted: Vec<WantedChanges>,
-    /// A snapshot that the hub retains so that its revisions stay readable after a compaction. If
-    /// it still exists, it is read instead of the newest snapshot.
-    pub pinned: Weak<Snapshot>,
+    /// A view that the hub retains so that its revisions stay readable after a compaction. If
+    /// it still exists, it is read instead of the newest view.
+    pub pinned: Weak<KeyView>,
     /// The first revision.
     pub from: Revision,
-    /// The last revision. If the snapshot being read does not include it yet, the result ends at
-    /// the snapshot's revision.
+    /// The last revision. If the view being read does not include it yet, the result ends at
+    /// the view's revision.
     pub to: Revision,
     /// Stop after the revision in which the events exceed this many bytes.
     pub bytes_max: usize,

@@ -3,7 +3,7 @@
 //! A watcher is either [live](crate) or behind. Each stream has a bounded response queue, and a
 //! live watcher falls behind when that queue is full.
 //!
-//! A *large revision* has too many events to hold in memory. The hub then pins a snapshot, from
+//! A *large revision* has too many events to hold in memory. The hub then pins a view, from
 //! which watchers can read the events even after a compaction.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,14 +14,14 @@ use core::ops::Bound;
 use core::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Changes, Interval, LargeRevision, Snapshot};
+use mvcc::{Changes, Interval, KeyView, LargeRevision};
 use units::{Revision, Time, injected_bug};
 
 use crate::matching::WatcherIndex;
 use crate::response::NO_WATCHER;
 use crate::ring::ChangeRing;
 use crate::scans::{ScanRequest, SharedScans};
-use crate::stored::PinnedSnapshots;
+use crate::stored::PinnedViews;
 use crate::stream::{QueuedBytes, StreamState};
 use crate::watcher::{WatcherKey, WatcherPhase, WatcherState};
 use crate::{
@@ -72,7 +72,7 @@ pub struct Hub {
     queued: QueuedBytes,
     /// The engine reads, which the watchers that are behind share.
     scans: SharedScans,
-    pinned: PinnedSnapshots,
+    pinned: PinnedViews,
     /// The deadline of each stream's next periodic progress notifications.
     progress_timers: BTreeSet<(Time, StreamId)>,
     jitter_state: u64,
@@ -106,7 +106,7 @@ impl Hub {
             catch_up_queue: VecDeque::new(),
             queued: QueuedBytes { total: 0, limit: usize::MAX },
             scans: SharedScans::default(),
-            pinned: PinnedSnapshots::default(),
+            pinned: PinnedViews::default(),
             progress_timers: BTreeSet::new(),
             // The state of xorshift must not be 0.
             jitter_state: config.seed | 1,
@@ -123,7 +123,7 @@ impl Hub {
         self.revision = revision;
         self.compacted = compacted.max(Revision(1));
         self.ring.clear();
-        self.pinned = PinnedSnapshots::default();
+        self.pinned = PinnedViews::default();
         let active = self
             .watchers
             .iter()
@@ -157,8 +157,8 @@ impl Hub {
                 self.streams.entry(stream).and_modify(|stream| stream.wants_resume_points = true);
             }
             Event::Dequeued { stream, cost } => self.handle_dequeued(stream, cost),
-            Event::ChangedLarge { summary, snapshot } => {
-                self.handle_large_revision(now, &summary, snapshot)
+            Event::ChangedLarge { summary, keys } => {
+                self.handle_large_revision(now, &summary, keys)
             }
         }
     }
@@ -175,7 +175,7 @@ impl Hub {
     }
 
     /// Sends the periodic progress notifications that are due to idle watchers, and releases
-    /// expired pinned snapshots.
+    /// expired pinned views.
     pub fn handle_timeout(&mut self, now: Time) {
         self.pinned.release_expired(now);
         while let Some((_, stream_id)) =
@@ -439,14 +439,14 @@ impl Hub {
     }
 
     /// Handles a revision that is too large for memory. The live watchers that it may match fall
-    /// behind, and read it from the engine. Its snapshot is pinned, so that a compaction does not
+    /// behind, and read it from the engine. Its view is pinned, so that a compaction does not
     /// end them.
-    fn handle_large_revision(&mut self, now: Time, summary: &LargeRevision, snapshot: Snapshot) {
+    fn handle_large_revision(&mut self, now: Time, summary: &LargeRevision, keys: KeyView) {
         let LargeRevision { revision, lowest, highest } = summary;
         assert_eq!(*revision, self.revision.next(), "revisions must be consecutive");
         self.revision = *revision;
         self.ring.clear();
-        let snapshot = self.pinned.pin(now, snapshot);
+        let keys = self.pinned.pin(now, keys);
         let mut matched = Vec::new();
         for (key, WatcherState { interval, phase, pinned, .. }) in &mut self.watchers {
             let overlaps =
@@ -457,9 +457,9 @@ impl Hub {
                 continue;
             }
             // This code also runs for a watcher that is still behind because of an earlier large
-            // revision. That watcher needs the new snapshot too.
+            // revision. That watcher needs the new view too.
             pinned.retain(|previous| previous.strong_count() > 0);
-            pinned.push(snapshot.clone());
+            pinned.push(keys.clone());
         }
         for key in matched {
             self.fall_behind(key, *revision);
@@ -532,7 +532,7 @@ impl Hub {
     /// sends them.
     fn deliver_stored(&mut self, key: WatcherKey, revision: Revision, span: EventSpan) {
         let watcher = &self.watchers[&key];
-        if revision < self.compacted && watcher.pinned_snapshot_with(revision).is_none() {
+        if revision < self.compacted && watcher.pinned_view_with(revision).is_none() {
             return self.end_compacted(key);
         }
         self.enqueue_events(key, Vec::new(), Some(Arc::new(watcher.stored_events(revision, span))));
@@ -542,11 +542,11 @@ impl Hub {
     /// Returns whether a watcher that needs the revision `next` must be ended because of a
     /// compaction. There is one exception to the usual rule. A watcher that fell behind only
     /// because of a large revision would still be live in etcd, so it continues if the ring or a
-    /// pinned snapshot has the revision.
+    /// pinned view has the revision.
     fn is_compacted_for(&self, key: WatcherKey, next: Revision) -> bool {
         let watcher = &self.watchers[&key];
         let is_in_ring = !watcher.pinned.is_empty() && self.ring.covers(next);
-        next < self.compacted && !is_in_ring && watcher.pinned_snapshot_with(next).is_none()
+        next < self.compacted && !is_in_ring && watcher.pinned_view_with(next).is_none()
     }
 
     /// Returns whether the watcher's stream has room for events. If not, the watcher falls behind,
@@ -620,7 +620,7 @@ impl Hub {
         self.revision = revision;
         self.compacted = self.compacted.max(compacted);
         self.ring.clear();
-        self.pinned = PinnedSnapshots::default();
+        self.pinned = PinnedViews::default();
         let missed = self.watchers.iter().filter_map(|(key, watcher)| match watcher.phase {
             WatcherPhase::Live { from } if from.max(next) <= revision => {
                 Some((*key, from.max(next)))

@@ -12,7 +12,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use mvcc::{Changes, Fault, RevisionKey, Selection, Snapshot, Step};
+use mvcc::{Changes, Fault, KeyView, RevisionKey, Selection, Step};
 use units::Revision;
 
 use crate::matching::WatcherIndex;
@@ -123,8 +123,7 @@ impl SharedScans {
         });
         let mut wanted: Vec<_> = wanted.collect();
         wanted.sort_by_key(|wanted| wanted.from);
-        let pinned =
-            find_watcher(self.queue.front()?)?.pinned_snapshot_with(from).unwrap_or_default();
+        let pinned = find_watcher(self.queue.front()?)?.pinned_view_with(from).unwrap_or_default();
         let token = self.new_token();
         self.stage = ScanStage::Reading { token, from, batch_len };
         let revision_bytes_max = REVISION_BYTES_MAX;
@@ -201,11 +200,11 @@ impl ReadRequest {
     /// # Errors
     ///
     /// Returns a `Fault` if the engine cannot be read.
-    pub fn read(&self, newest: &Snapshot) -> Result<ReadOutcome, Fault> {
+    pub fn read(&self, newest: &KeyView) -> Result<ReadOutcome, Fault> {
         let pinned = self.pinned.upgrade();
-        let snapshot = pinned.as_deref().unwrap_or(newest);
-        if self.from < snapshot.compacted() {
-            return Ok(ReadOutcome::Compacted { revision: snapshot.compacted() });
+        let keys = pinned.as_deref().unwrap_or(newest);
+        if self.from < keys.compacted() {
+            return Ok(ReadOutcome::Compacted { revision: keys.compacted() });
         }
         let mut started = WatcherIndex::default();
         let mut not_started = self.wanted.iter().peekable();
@@ -224,18 +223,18 @@ impl ReadRequest {
             read_bytes_max: READ_BYTES_MAX,
             revision_bytes_max: self.revision_bytes_max,
         };
-        let to = self.to.min(snapshot.revision());
-        let (changes, through) = snapshot.select(self.from, to, selection)?;
+        let to = self.to.min(keys.revision());
+        let (changes, through) = keys.select(self.from, to, selection)?;
         // The read made no progress, so the first revision exceeds `revision_bytes_max`.
         if through < to && through < self.from {
-            return Ok(ReadOutcome::Large { spans: self.spans(snapshot)? });
+            return Ok(ReadOutcome::Large { spans: self.spans(keys)? });
         }
         Ok(ReadOutcome::Changes { changes, through })
     }
 
     /// Finds the positions of each watcher's events in the first revision, without buffering the
     /// events.
-    fn spans(&self, snapshot: &Snapshot) -> Result<BTreeMap<u64, EventSpan>, Fault> {
+    fn spans(&self, keys: &KeyView) -> Result<BTreeMap<u64, EventSpan>, Fault> {
         let mut index = WatcherIndex::default();
         let mut filters = BTreeMap::new();
         for wanted in self.wanted.iter().take_while(|wanted| wanted.from == self.from) {
@@ -245,7 +244,7 @@ impl ReadRequest {
         }
         let mut spans = BTreeMap::new();
         let positions = RevisionKey::first(self.from)..=RevisionKey::last(self.from);
-        snapshot.each_change(positions, &mut |change| {
+        keys.each_change(positions, &mut |change| {
             let sub_revision = change.at().sub;
             index.visit(change.key(), &mut |(StreamId(token), _)| {
                 if filters[&token].allows(change.kind()) {

@@ -2,7 +2,7 @@
 //!
 //! One revision, such as a range deletion, can be as large as the keyspace. A watcher's response
 //! then holds only the positions (sub revisions) of its events, and the stream reads the events as
-//! fast as the client consumes them. To keep the events readable after a compaction, a snapshot
+//! fast as the client consumes them. To keep the events readable after a compaction, a view
 //! that contains them is *pinned* (retained) for a limited time.
 
 use alloc::collections::VecDeque;
@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::iter;
 use core::time::Duration;
 
-use mvcc::{Changes, Event, Fault, Interval, RevisionKey, Snapshot, Step};
+use mvcc::{Changes, Event, Fault, Interval, KeyView, RevisionKey, Step};
 use units::{Revision, Time};
 
 use crate::{Body, Filters, Response, RevisionEvents};
@@ -19,11 +19,11 @@ use crate::{Body, Filters, Response, RevisionEvents};
 /// The memory limit for one batch of events. A single event may exceed it.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// How long a snapshot stays pinned. A snapshot keeps obsolete engine files on disk, so a stalled
+/// How long a view stays pinned. A view keeps obsolete engine files on disk, so a stalled
 /// client must not hold it for long.
 const PIN_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The maximum number of pinned snapshots. Each can keep the engine's write buffers in memory.
+/// The maximum number of pinned views. Each can keep the engine's write buffers in memory.
 const PINNED_MAX: usize = 2;
 
 /// A response whose events may still be in the engine.
@@ -49,12 +49,12 @@ impl PendingResponse {
     }
 
     /// Returns the response with all its events loaded into memory, or `None` if they are
-    /// compacted. `newest` is the latest snapshot of the keyspace.
+    /// compacted. `newest` is the latest view of the keyspace.
     ///
     /// # Errors
     ///
     /// Returns a `Fault` if the engine cannot be read.
-    pub fn load(&self, newest: &Snapshot) -> Result<Option<Response>, Fault> {
+    pub fn load(&self, newest: &KeyView) -> Result<Option<Response>, Fault> {
         let mut response = self.response.clone();
         if let (Some(stored), Body::Events(delivery)) = (&self.stored, &mut response.body) {
             let Some(source) = stored.source(newest) else { return Ok(None) };
@@ -78,8 +78,8 @@ pub struct StoredEvents {
     pub(crate) span: EventSpan,
     pub(crate) interval: Interval,
     pub(crate) filters: Filters,
-    /// A snapshot that contains the events even after a compaction, for as long as it is pinned.
-    pub(crate) pinned: Weak<Snapshot>,
+    /// A view that contains the events even after a compaction, for as long as it is pinned.
+    pub(crate) pinned: Weak<KeyView>,
 }
 
 /// The first and last sub revision of a watcher's events, and their count. Non-matching events may
@@ -92,10 +92,10 @@ pub struct EventSpan {
 }
 
 impl StoredEvents {
-    /// Returns the snapshot to read the events from: the pinned one if it still exists, and
+    /// Returns the view to read the events from: the pinned one if it still exists, and
     /// otherwise `newest`. Returns `None` if the events are compacted.
     #[must_use]
-    pub fn source(&self, newest: &Snapshot) -> Option<Snapshot> {
+    pub fn source(&self, newest: &KeyView) -> Option<KeyView> {
         let pinned = self.pinned.upgrade();
         let source = pinned.as_deref().unwrap_or(newest);
         has_revision(source, self.revision).then(|| source.clone())
@@ -108,11 +108,11 @@ impl StoredEvents {
     }
 
     /// Reads the events from the sub revision `position` on. Each event is paired with the position
-    /// at which to resume after it. Call [`Snapshot::resolve_previous`] on an event whose previous
+    /// at which to resume after it. Call [`KeyView::resolve_previous`] on an event whose previous
     /// value is needed.
     pub fn read(
         &self,
-        source: &Snapshot,
+        source: &KeyView,
         position: usize,
     ) -> impl Iterator<Item = Result<(usize, Event), Fault>> {
         let mut batch = VecDeque::new();
@@ -130,7 +130,7 @@ impl StoredEvents {
 
     fn read_batch(
         &self,
-        source: &Snapshot,
+        source: &KeyView,
         position: usize,
     ) -> Result<VecDeque<(usize, Event)>, Fault> {
         let revision_key = |sub| RevisionKey { main: self.revision, sub };
@@ -149,21 +149,21 @@ impl StoredEvents {
     }
 }
 
-/// The pinned snapshots, each with its expiry time. They protect a watcher from compaction if it
+/// The pinned views, each with its expiry time. They protect a watcher from compaction if it
 /// fell behind only because a revision was too large for memory. Watchers and responses hold weak
 /// references to them.
 #[derive(Debug, Default)]
-pub(crate) struct PinnedSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
+pub(crate) struct PinnedViews(VecDeque<(Time, Arc<KeyView>)>);
 
-impl PinnedSnapshots {
-    pub(crate) fn pin(&mut self, now: Time, snapshot: Snapshot) -> Weak<Snapshot> {
+impl PinnedViews {
+    pub(crate) fn pin(&mut self, now: Time, keys: KeyView) -> Weak<KeyView> {
         self.release_unused();
         if self.0.len() == PINNED_MAX {
             self.0.pop_front();
         }
-        let snapshot = Arc::new(snapshot);
-        let weak = Arc::downgrade(&snapshot);
-        self.0.push_back((now + PIN_TIME_MAX, snapshot));
+        let keys = Arc::new(keys);
+        let weak = Arc::downgrade(&keys);
+        self.0.push_back((now + PIN_TIME_MAX, keys));
         weak
     }
 
@@ -176,13 +176,13 @@ impl PinnedSnapshots {
     }
 
     pub(crate) fn release_unused(&mut self) {
-        self.0.retain(|(_, snapshot)| Arc::weak_count(snapshot) > 0);
+        self.0.retain(|(_, keys)| Arc::weak_count(keys) > 0);
     }
 }
 
-/// Returns whether the changes of `revision` can be read from the snapshot.
-pub(crate) fn has_revision(snapshot: &Snapshot, revision: Revision) -> bool {
-    (snapshot.compacted()..=snapshot.revision()).contains(&revision)
+/// Returns whether the changes of `revision` can be read from the view.
+pub(crate) fn has_revision(keys: &KeyView, revision: Revision) -> bool {
+    (keys.compacted()..=keys.revision()).contains(&revision)
 }
 
 #[cfg(test)]
@@ -195,9 +195,9 @@ mod tests {
 
     /// Returns a revision that puts 20 keys, of which four fill a batch, and a reference to the
     /// events of all but its first and last key.
-    fn large_revision() -> (Snapshot, StoredEvents) {
+    fn large_revision() -> (KeyView, StoredEvents) {
         let engine = MemBackend::open(&MemDisk::new()).unwrap();
-        let mut group = Group::new(&Snapshot::open(engine.view()).unwrap(), Heads::new());
+        let mut group = Group::new(&KeyView::open(engine.view()).unwrap(), Heads::new());
         for key in 1..=20 {
             group.put(&[key].to_vec().into(), &[0; BATCH_BYTES / 4], LeaseId::NONE).unwrap();
         }
@@ -210,15 +210,15 @@ mod tests {
             filters: Filters::default(),
             pinned: Weak::new(),
         };
-        (Snapshot::open(engine.view()).unwrap(), events)
+        (KeyView::open(engine.view()).unwrap(), events)
     }
 
     #[test]
     fn stored_events_are_read_in_bounded_batches_from_any_position() {
-        let (snapshot, events) = large_revision();
-        assert_eq!(events.read_batch(&snapshot, 1).unwrap().len(), 4);
+        let (keys, events) = large_revision();
+        assert_eq!(events.read_batch(&keys, 1).unwrap().len(), 4);
         for (position, first_key) in [(0, 2), (7, 8), (18, 19), (19, 20)] {
-            let read = events.read(&snapshot, position).map(Result::unwrap);
+            let read = events.read(&keys, position).map(Result::unwrap);
             let expected = (first_key..20).map(|key| (usize::from(key), key));
             assert!(read.map(|(resume_at, event)| (resume_at, event.key[0])).eq(expected));
         }
@@ -226,20 +226,20 @@ mod tests {
 
     #[test]
     fn stored_events_skip_other_keys_and_filtered_kinds() {
-        let (snapshot, all) = large_revision();
+        let (keys, all) = large_revision();
         let interval = Interval::new([5].to_vec().into(), [8].to_vec().into());
         let some_keys = StoredEvents { interval, ..all.clone() };
         let no_puts =
             StoredEvents { filters: Filters { omits_puts: true, omits_deletes: false }, ..all };
-        assert_eq!([some_keys, no_puts].map(|events| events.read(&snapshot, 0).count()), [3, 0]);
+        assert_eq!([some_keys, no_puts].map(|events| events.read(&keys, 0).count()), [3, 0]);
     }
 
     #[test]
-    fn pinned_snapshots_are_limited_in_number_and_in_time() {
-        let snapshot = large_revision().0;
-        let mut pinned = PinnedSnapshots::default();
+    fn pinned_views_are_limited_in_number_and_in_time() {
+        let keys = large_revision().0;
+        let mut pinned = PinnedViews::default();
         let times = [1, 2, 3].map(|seconds| Time(Duration::from_secs(seconds)));
-        let pins = times.map(|now| pinned.pin(now, snapshot.clone()));
+        let pins = times.map(|now| pinned.pin(now, keys.clone()));
         assert_eq!(pins.each_ref().map(Weak::strong_count), [0, 1, 1]);
         assert_eq!(pinned.deadline(), Some(times[1] + PIN_TIME_MAX));
         pinned.release_expired(times[1] + PIN_TIME_MAX);

@@ -13,7 +13,7 @@ use backend::{Backend, MemBackend, MemDisk};
 use bytes::Bytes;
 use fastrand::Rng;
 use mvcc::EventKind::{self, Delete, Put};
-use mvcc::{Changes, Interval, LargeRevision, Previous, Snapshot};
+use mvcc::{Changes, Interval, KeyView, LargeRevision, Previous};
 use units::{Revision, Time};
 
 use crate::{
@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Deletes the keys `b` to `d`, as a large revision whose events are not in memory. Returns a
-    /// weak reference that stays alive while the hub pins the revision's snapshot.
+    /// weak reference that stays alive while the hub pins the revision's view.
     fn apply_large_delete(&mut self) -> Weak<mvcc::Store> {
         let revision = Revision(2 + i64::try_from(self.history.len()).unwrap());
         let lowest = "b".into();
@@ -143,11 +143,11 @@ impl World {
         let view = MemBackend::open(&MemDisk::new()).unwrap().view();
         let mut store = mvcc::Store::open(&*view).unwrap();
         store.revision = revision;
-        let snapshot = Snapshot::new(view, Arc::new(store));
-        let store = Arc::downgrade(snapshot.store());
+        let key_view = KeyView::new(view, Arc::new(store));
+        let store = Arc::downgrade(key_view.store());
         self.handle(Event::ChangedLarge {
             summary: LargeRevision { revision, lowest, highest },
-            snapshot,
+            keys: key_view,
         });
         store
     }
@@ -722,7 +722,7 @@ fn a_compaction_right_after_a_large_revision_ends_no_watcher_that_was_live() {
 }
 
 #[test]
-fn a_watcher_that_is_behind_keeps_the_snapshots_of_two_large_revisions() {
+fn a_watcher_that_is_behind_keeps_the_views_of_two_large_revisions() {
     let mut world = World::new();
     world.create(create("b", "", 0));
     let pinned = [world.apply_large_delete(), world.apply_large_delete()];
@@ -735,7 +735,7 @@ fn a_watcher_that_is_behind_keeps_the_snapshots_of_two_large_revisions() {
 }
 
 #[test]
-fn the_snapshot_of_a_large_revision_is_pinned_for_a_limited_time() {
+fn the_view_of_a_large_revision_is_pinned_for_a_limited_time() {
     let mut world = World::new();
     world.create(create("b", "", 0));
     let pinned = world.apply_large_delete();

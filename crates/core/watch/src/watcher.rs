@@ -5,7 +5,7 @@
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
-use mvcc::{Changes, Interval, Snapshot};
+use mvcc::{Changes, Interval, KeyView};
 use units::{Revision, injected_bug};
 
 use crate::stored::has_revision;
@@ -33,10 +33,10 @@ pub(crate) struct WatcherState {
     pub(crate) phase: WatcherPhase,
     /// Whether the watcher has received no events since its progress timer last fired.
     pub(crate) is_idle: bool,
-    /// Snapshots that protect the watcher from compaction. This is empty unless the watcher fell
-    /// behind because a revision was too large for memory. It then has a snapshot for that
+    /// Views that protect the watcher from compaction. This is empty unless the watcher fell
+    /// behind because a revision was too large for memory. It then has a view for that
     /// revision, and for each later large one.
-    pub(crate) pinned: Vec<Weak<Snapshot>>,
+    pub(crate) pinned: Vec<Weak<KeyView>>,
 }
 
 /// How far a watcher has caught up.
@@ -133,14 +133,14 @@ impl WatcherState {
     pub(crate) fn stored_events(&self, revision: Revision, span: EventSpan) -> StoredEvents {
         let interval = self.interval.clone();
         let filters = self.filters;
-        let pinned = self.pinned_snapshot_with(revision).unwrap_or_default();
+        let pinned = self.pinned_view_with(revision).unwrap_or_default();
         StoredEvents { revision, span, interval, filters, pinned }
     }
 
-    /// Returns one of the watcher's pinned snapshots that contains `revision`.
-    pub(crate) fn pinned_snapshot_with(&self, revision: Revision) -> Option<Weak<Snapshot>> {
-        let contains_revision = |pinned: &&Weak<Snapshot>| {
-            pinned.upgrade().is_some_and(|snapshot| has_revision(&snapshot, revision))
+    /// Returns one of the watcher's pinned views that contains `revision`.
+    pub(crate) fn pinned_view_with(&self, revision: Revision) -> Option<Weak<KeyView>> {
+        let contains_revision = |pinned: &&Weak<KeyView>| {
+            pinned.upgrade().is_some_and(|keys| has_revision(&keys, revision))
         };
         self.pinned.iter().find(contains_revision).cloned()
     }

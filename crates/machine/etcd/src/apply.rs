@@ -19,7 +19,8 @@ use mvcc::Budget;
 use node::{Marker, Ticket, Verdict};
 use scheduler::{Pacer, Priority, Turn};
 use state::{
-    AppliedBatch, Halt, Machine, Published, RenewalOutcome, RoutineWrite, StateExport, TokenChange,
+    AppliedBatch, Halt, Published, RenewalOutcome, ReplicatedState, RoutineWrite, StateExport,
+    TokenChange,
 };
 use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, injected_bug};
 use upkeep::{RepairMark, TaskError, TaskOutput};
@@ -38,7 +39,7 @@ const SLOW_APPLY_MIN: Duration = Duration::from_secs(1);
 /// `S` is the error type that stops the member.
 pub struct EtcdMachine<S> {
     /// The replicated state: keys, leases, members and users.
-    machine: Machine,
+    machine: ReplicatedState,
     /// The memory limit of the key cache. It is set again whenever the state is reopened.
     cache_bytes_max: Option<usize>,
     watch_hub: Hub,
@@ -84,7 +85,7 @@ struct AppliedEntries {
 impl<S> EtcdMachine<S> {
     /// Creates the state machine from a newly opened state and a hub without watchers.
     #[must_use]
-    pub fn new(machine: Machine, watch_hub: Hub, compaction_budget: Budget) -> Self {
+    pub fn new(machine: ReplicatedState, watch_hub: Hub, compaction_budget: Budget) -> Self {
         Self {
             machine,
             cache_bytes_max: None,
@@ -451,11 +452,9 @@ impl<S> EtcdMachine<S> {
             self.watch_hub.handle(started_at, watch::Event::Changed { changes: events });
         }
         if let Some(large_revision) = large_revision {
-            let snapshot = published.snapshot.clone();
-            self.watch_hub.handle(
-                started_at,
-                watch::Event::ChangedLarge { summary: large_revision, snapshot },
-            );
+            let keys = published.keys.clone();
+            self.watch_hub
+                .handle(started_at, watch::Event::ChangedLarge { summary: large_revision, keys });
         }
         if let Some(revision) = compacted {
             self.watch_hub.handle(started_at, watch::Event::Compacted { revision });
@@ -488,8 +487,8 @@ impl<S> EtcdMachine<S> {
     /// Publishes the state from a newly installed snapshot, and notifies watchers and upkeep.
     fn publish_snapshot(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let published = Arc::clone(self.machine.published());
-        let revision = published.snapshot.revision();
-        let compacted = published.snapshot.compacted();
+        let revision = published.keys.revision();
+        let compacted = published.keys.compacted();
         self.watch_hub.handle(context.time(), watch::Event::Restored { revision, compacted });
         // Any of the entries that the snapshot skips may have invalidated an auth token.
         context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;
@@ -518,7 +517,7 @@ impl<S> EtcdMachine<S> {
         }
         let published = Arc::clone(machine.published());
         self.machine = machine;
-        self.watch_hub.reset(published.snapshot.revision(), published.snapshot.compacted());
+        self.watch_hub.reset(published.keys.revision(), published.keys.compacted());
         // The replaced data may have contained a wrong password, so no existing auth token can be
         // trusted.
         context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;

@@ -9,7 +9,7 @@ use core::time::Duration;
 use backend::Records;
 use node::{Marker, Ticket};
 use state::{
-    AppliedBatch, Command, CompactionProgress, Completion, Machine, Published, TokenChange,
+    AppliedBatch, Command, CompactionProgress, Completion, Published, ReplicatedState, TokenChange,
 };
 use units::{Entry, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
@@ -42,7 +42,7 @@ pub trait MachineContext<S> {
     /// # Errors
     ///
     /// Returns an error if the member must stop.
-    fn install(&self, records: &mut dyn Records) -> Result<Machine, S>;
+    fn install(&self, records: &mut dyn Records) -> Result<ReplicatedState, S>;
 
     /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
     fn notify_upkeep(&self, event: upkeep::Event);
@@ -60,7 +60,10 @@ pub trait MachineContext<S> {
     ///
     /// The outer error means that the member must stop. The inner [`TaskError`] means that the
     /// repair failed, and that the engine's contents are unchanged.
-    fn install_repaired_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
+    fn install_repaired_copy(
+        &self,
+        current: &Marker,
+    ) -> Result<Result<ReplicatedState, TaskError>, S>;
 
     /// Reports that a snapshot of this state was taken for a peer. The context may need the state
     /// again, to send the snapshot in etcd's format. It can store a `Weak` reference for that,

@@ -35,7 +35,7 @@ pub enum MachineRequest {
     /// [`upkeep::Task::LeaveService`].
     LeaveService(TaskId, String),
     /// Bootstrap the cluster as a mixed cluster with this etcd version. Has no effect if the
-    /// cluster mode is already decided. See [`state::Machine::bootstrap_as_mixed`].
+    /// cluster mode is already decided. See [`state::ReplicatedState::bootstrap_as_mixed`].
     BootstrapAsMixed(state::Version),
     /// Replace the state with its repaired copy. See [`upkeep::Task::ReplaceData`].
     ReplaceData(TaskId),

@@ -11,7 +11,7 @@ use backend::Fault;
 use node::Marker;
 use pipeline::{Environment, OrderWork, OwnerQueue, StateWork};
 use raftlog::{LogReader, ReadError};
-use state::{Halt, Machine};
+use state::{Halt, ReplicatedState};
 use units::Time;
 use upkeep::{Effect, Event, Task, TaskError, TaskId, TaskOutput, Upkeep};
 
@@ -85,7 +85,7 @@ pub fn run_upkeep<S, E>(
 /// at `target`.
 pub fn replay(
     now: Time,
-    copy: &mut Machine,
+    copy: &mut ReplicatedState,
     log: &dyn LogReader,
     target: &Marker,
 ) -> Result<(), TaskError> {

@@ -21,8 +21,8 @@ use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
 use state::{
-    Command, CommonVersion, Halt, LeaseConfig, Level, Machine, Member, Published, RenewalOutcome,
-    Version,
+    Command, CommonVersion, Halt, LeaseConfig, Level, Member, Published, RenewalOutcome,
+    ReplicatedState, Version,
 };
 use units::{Entry, EntryKind, Index, LeaseId, NodeId, Term, Time};
 use upkeep::{Digest, TaskError};
@@ -102,9 +102,9 @@ impl MachineContext<Halt> for InMemoryMember {
         Ok(())
     }
 
-    fn install(&self, records: &mut dyn Records) -> Result<Machine, Halt> {
+    fn install(&self, records: &mut dyn Records) -> Result<ReplicatedState, Halt> {
         self.engine().replace(records)?;
-        Machine::open(self.engine(), CONFIG)
+        ReplicatedState::open(self.engine(), CONFIG)
     }
 
     fn notify_upkeep(&self, _: upkeep::Event) {}
@@ -113,7 +113,10 @@ impl MachineContext<Halt> for InMemoryMember {
         unreachable!("upkeep does not run in this test, but requested {effect:?}");
     }
 
-    fn install_repaired_copy(&self, _: &Marker) -> Result<Result<Machine, TaskError>, Halt> {
+    fn install_repaired_copy(
+        &self,
+        _: &Marker,
+    ) -> Result<Result<ReplicatedState, TaskError>, Halt> {
         unreachable!("upkeep does not run in this test, so there is no repair");
     }
 
@@ -149,12 +152,11 @@ impl Subject for InMemoryMember {
 
     fn open(&mut self) -> Self::Machine {
         self.engine = Some(Arc::new(MemBackend::open(&self.disk).expect("the disk is not in use")));
-        let machine = Machine::open(self.engine(), CONFIG).expect("no faults");
+        let machine = ReplicatedState::open(self.engine(), CONFIG).expect("no faults");
         let published = Arc::clone(machine.published());
         let progress_every = Duration::from_secs(600);
         let watch_config = watch::Config { ring_bytes_max: 1 << 10, progress_every, seed: 0 };
-        let hub =
-            Hub::new(watch_config, published.snapshot.revision(), published.snapshot.compacted());
+        let hub = Hub::new(watch_config, published.keys.revision(), published.keys.compacted());
         self.published.replace(Some(published));
         EtcdMachine::new(machine, hub, COMPACTION_BUDGET)
     }
@@ -266,7 +268,7 @@ fn leader_with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
 fn a_keep_alive_completes_once_the_earlier_checkpoint_is_removed() {
     let (member, mut machine) = leader_with_blocked_keep_alive();
     let proposed = member.proposed.take();
-    assert_eq!(proposed[1..], [Machine::clear_checkpoint(LeaseId(7))]);
+    assert_eq!(proposed[1..], [ReplicatedState::clear_checkpoint(LeaseId(7))]);
     for command in &proposed {
         assert!(member.renewals.borrow().is_empty());
         apply(&member, &mut machine, command);

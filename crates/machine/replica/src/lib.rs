@@ -9,8 +9,8 @@
 //! ```
 //!
 //! A member has four threads, which run the same `pipeline` as in an etcd member. The `order`
-//! thread runs the Raft node, `keep` writes the log, `read` reads old entries from the log, and
-//! `apply` runs the state machine. The state machine decides what a command means, and how its
+//! thread runs the Raft node, `write-log` writes the log, `read` reads old entries from the log,
+//! and `apply` runs the state machine. The state machine decides what a command means, and how its
 //! state is stored and read.
 //!
 //! # Invariants

@@ -181,7 +181,7 @@ impl<M: BasicMachine> Replica<M> {
     }
 
     fn start_threads(&mut self, id: NodeId) -> Result<(), StopReason> {
-        self.spawn(format!("keep-{id}"), |shared| {
+        self.spawn(format!("write-log-{id}"), |shared| {
             shared.log_writer.serve(|writer, work| run_log_writer(shared, writer, work))
         })?;
         self.spawn(format!("read-{id}"), |shared| {

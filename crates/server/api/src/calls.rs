@@ -171,7 +171,8 @@ impl RpcTable {
         // The next two futures are boxed to keep the future of every call small.
         if let Some(classified) = classified {
             let timeout = self.shared.handle.config().request_timeout;
-            Box::pin(self.shared.diversion.admit(method, caller, classified, timeout)).await?;
+            Box::pin(self.shared.diversion.serve_or_divert(method, caller, classified, timeout))
+                .await?;
         }
         if self.is_rate_limited(method) {
             Box::pin(self.shared.check_caller_rate(caller)).await?;

@@ -293,7 +293,7 @@ impl Hooks for ApiContext {
         if self.diversion.applies_to(caller) {
             self.diversion.request_reconnect_if_needed(caller, unavailable_reason);
         }
-        gate::admit(method, headers, unavailable_reason)
+        gate::check_availability(method, headers, unavailable_reason)
     }
 
     fn received(&self, connection: &Connection, bytes: usize) {

@@ -27,7 +27,7 @@ use lifecycle::{Requirements, ServingStatus, UnavailableReason};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType, ResponseHeader};
 use services::Caller;
-use state::admission::{ProposedWrite, WriteRejection, admit};
+use state::admission::{ProposedWrite, WriteRejection, check_write};
 use state::{Command, Fault, Outcome, Published, Refusal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -187,7 +187,7 @@ impl ApiContext {
     /// Returns a response header with the latest revision that is readable on this member.
     pub(crate) fn header(&self) -> ResponseHeader {
         let published = self.keyspace.published();
-        let revision = published.snapshot.revision().0;
+        let revision = published.keys.revision().0;
         ResponseHeader { revision, ..self.header_at(&published) }
     }
 
@@ -252,7 +252,7 @@ impl ApiContext {
     /// Checks whether the cluster would accept a write, without proposing it. A handler calls this
     /// first if such a rejection must take precedence over its own validation errors.
     pub(crate) fn check_admission(&self, write: ProposedWrite<'_>) -> Result<(), Status> {
-        self.keyspace.peek(|state| admit(state, write)).map_err(error::from_write_rejection)
+        self.keyspace.peek(|state| check_write(state, write)).map_err(error::from_write_rejection)
     }
 
     /// Raises the NOSPACE alarm, which tells all members that this member has exceeded its quota. A
@@ -264,7 +264,7 @@ impl ApiContext {
             alarm: AlarmType::Nospace.into(),
         };
         let command = Command { alarm: Some(alarm), ..Command::default() };
-        if let Err(error) = self.keyspace.execute(command).await {
+        if let Err(error) = self.keyspace.propose(command).await {
             warn!("error" = %error, "failed to raise alarm");
         }
     }

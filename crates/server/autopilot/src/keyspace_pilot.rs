@@ -34,7 +34,7 @@ impl KeyspacePilot {
         }
         let random = u64::from_str_radix(&pki::hash(pki::new_secret())[..16], 16);
         let identity = next_identity(previous, random.expect("a hash is hexadecimal"));
-        let committed = self.data.execute(OwnCommand::RecordBackup(identity).into()).await;
+        let committed = self.data.propose(OwnCommand::RecordBackup(identity).into()).await;
         committed.map(|_| Some(identity)).map_err(|error| Status::unavailable(error.to_string()))
     }
 }

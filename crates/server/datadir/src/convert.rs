@@ -22,7 +22,7 @@ use consensus::{Start, StartMismatch};
 use home::HighWaterMark;
 use lifecycle::StopReason;
 use raftlog::{Identity, Opened};
-use state::{Machine, Published};
+use state::{Published, ReplicatedState};
 use units::{Index, Time};
 
 use self::keyspace::KeyspaceSummary;
@@ -168,7 +168,7 @@ pub(crate) struct StoppedMember {
 
 /// The state of a stopped member after all entries of its log have been applied.
 pub(crate) struct ReplayedState {
-    pub(crate) machine: Machine,
+    pub(crate) machine: ReplicatedState,
     /// The member ID and the cluster ID.
     pub(crate) identity: Identity,
     /// Whether the log lacks the engine's last applied entry, or ends before the high-water mark.
@@ -263,7 +263,11 @@ impl StoppedMember {
 
     /// Checks that the member that wrote the log belongs to the engine's cluster. Call this after
     /// the log has been applied.
-    pub(crate) fn check_log_owner(&self, owner: Identity, machine: &Machine) -> Result<(), Error> {
+    pub(crate) fn check_log_owner(
+        &self,
+        owner: Identity,
+        machine: &ReplicatedState,
+    ) -> Result<(), Error> {
         let members = &machine.published().members;
         let id = owner.node;
         let is_known = members.current.contains_key(&id) || members.removed.contains(&id);

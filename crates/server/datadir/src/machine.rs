@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use backend::Backend;
 use raftlog::Marker;
-use state::{Budget, LeaseConfig, Machine, Published};
+use state::{Budget, LeaseConfig, Published, ReplicatedState};
 use units::NodeId;
 
 use crate::Error;
@@ -19,7 +19,10 @@ const TTL_MIN_S: i64 = 2;
 
 /// Opens the state machine without writing to the engine. `learners_max` matters only if the caller
 /// applies an entry that adds a learner.
-pub(crate) fn open(backend: &Arc<dyn Backend>, learners_max: usize) -> Result<Machine, Error> {
+pub(crate) fn open(
+    backend: &Arc<dyn Backend>,
+    learners_max: usize,
+) -> Result<ReplicatedState, Error> {
     // This state machine is never the leader, so lease timing does not matter.
     let lease = LeaseConfig {
         ttl_min_s: TTL_MIN_S,
@@ -36,7 +39,7 @@ pub(crate) fn open(backend: &Arc<dyn Backend>, learners_max: usize) -> Result<Ma
         retention: None,
         level: state::Level::NEWEST,
     };
-    let machine = Machine::open(Arc::clone(backend), config)?;
+    let machine = ReplicatedState::open(Arc::clone(backend), config)?;
     if let Some(reason) = machine.published().out_of_service() {
         return Err(Error::DataDir(format!(
             "this member is out of service {reason}; use the data of another member"
@@ -51,7 +54,7 @@ pub(crate) fn published(backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Er
 }
 
 /// Runs the pending compaction to completion, if there is one.
-pub(crate) fn finish_compaction(machine: &mut Machine) -> Result<(), Error> {
+pub(crate) fn finish_compaction(machine: &mut ReplicatedState) -> Result<(), Error> {
     while machine.compaction_step(COMPACTION_BUDGET)?.is_some() {}
     Ok(())
 }

@@ -13,7 +13,7 @@ use raftlog::Identity;
 use state::database::{CONSISTENT_INDEX, META, MixedClusterState, TERM, set_members};
 use state::mixed::V2Content;
 use state::read::{hash_kv, legacy_hash_kv};
-use state::{Machine, Members, Version};
+use state::{Members, ReplicatedState, Version};
 use units::{Index, Position, Revision, Term};
 
 use crate::convert::{ReplayedState, StoppedMember, check_durable};
@@ -36,7 +36,7 @@ const LEARNERS_MAX: usize = usize::MAX;
 #[non_exhaustive]
 pub struct StateCopy {
     /// The state machine. It is never the leader, so its leases do not expire.
-    pub machine: Machine,
+    pub machine: ReplicatedState,
     /// The member ID and the cluster ID. `None` for a snapshot file.
     pub identity: Option<Identity>,
 }
@@ -169,7 +169,7 @@ fn replay_complete_log(
     member: &StoppedMember,
     source: &LockedSource,
     target: &TargetDir,
-) -> Result<(Machine, Identity), Error> {
+) -> Result<(ReplicatedState, Identity), Error> {
     let ReplayedState { machine, identity, is_log_stale } =
         member.replay_log(source, LEARNERS_MAX, target, &mut |_| {})?;
     if is_log_stale {

@@ -209,7 +209,7 @@ impl MemberHandle {
     }
 
     /// Bootstraps the cluster as a mixed cluster that admits this version of etcd. See
-    /// [`state::Machine::bootstrap_as_mixed`].
+    /// [`state::ReplicatedState::bootstrap_as_mixed`].
     pub fn bootstrap_as_mixed(&self, version: Version) {
         self.member
             .peer_rpc
@@ -266,7 +266,7 @@ impl MemberHandle {
         let alarm_request = AlarmRequest { action, member_id: self.identity().node.0, alarm };
         let result = self
             .keyspace
-            .execute(Command { alarm: Some(alarm_request), ..Command::default() })
+            .propose(Command { alarm: Some(alarm_request), ..Command::default() })
             .await;
         if let Err(error) = result {
             warn!("error" = %error, "failed to mark the backups from before this member's repair");

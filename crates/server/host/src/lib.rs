@@ -1,16 +1,16 @@
 //! Runs a member: supplies the threads, clock, disks and sockets that the I/O-free core needs.
 //!
 //! ```text
-//!   requests, watches (Tokio) ───┐            ┌─► "order" thread: Node ────┐
-//!   frames, snapshots (peers) ───┼─► queues ──┼─► "keep" thread:  RaftLog ─┼─► responses, views,
-//!   time ────────────────────────┘            └─► "apply" thread: Machine ─┘   streams, transport
+//!   requests, watches (Tokio) ─┐           ┌─► "order":     Node ─────────┐
+//!   frames, snapshots (peers) ─┼─► queues ─┼─► "write-log": RaftLog ──────┼─► responses, views,
+//!   time ──────────────────────┘           └─► "apply":     StateMachine ─┘   streams, transport
 //! ```
 //!
 //! The inputs are client requests and peer messages. The outputs are responses, and the *published
 //! state*: an immutable view of the applied keyspace that any thread may read. The `pipeline` crate
 //! decides what happens in which order, and the simulator runs the same code. This crate provides
-//! the pipeline's three threads and executes its effects: "order" runs consensus, "keep" writes the
-//! Raft log, and "apply" applies committed entries.
+//! the pipeline's three threads and executes its effects: "order" runs consensus, "write-log"
+//! writes the Raft log, and "apply" applies committed entries.
 //!
 //! Three more threads run the `upkeep` state machine, sync the engine and check the disk space;
 //! `threads.rs` lists them all. The clock, the work queues and the snapshot files come from the

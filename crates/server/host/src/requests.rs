@@ -183,7 +183,7 @@ impl LocalRequests {
         quota: Option<StorageQuota>,
     ) -> Result<(), WriteRejection> {
         let space = AvailableSpace { quota, is_disk_low: !self.free_space.is_ample() };
-        admission::admit(state, ProposedWrite::Command(command, space))
+        admission::check_write(state, ProposedWrite::Command(command, space))
     }
 
     /// Waits for the command level that a command needs, and then checks that the command is

@@ -17,7 +17,7 @@ use mvcc::Budget;
 use node::{Event, Marker, Node, ReadTicket};
 use pipeline::{Applier, LogWriter, Orderer};
 use raftlog::Opened;
-use state::{CommonVersion, Machine, Member, Published};
+use state::{CommonVersion, Member, Published, ReplicatedState};
 use tokio::runtime::Handle as Runtime;
 use tracing::info;
 use transport::{Peer, Transport};
@@ -182,7 +182,7 @@ fn launch(
     let mut node = Node::new(node, start, consensus_machine);
     pipeline::load_retained_entries(&mut node, &opened, published.applied.index)?;
     let node = configure_node(node, clock, &config, identity.node, &published);
-    let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
+    let hub = Hub::new(config.watch, published.keys.revision(), published.keys.compacted());
     let stores = SharedStores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).batch_applies_after(APPLY_BATCHING_AFTER);
     let metered_log =
@@ -249,8 +249,8 @@ fn open_state(
     transport: &dyn Transport,
     config: &Config,
     installing_index: Option<Index>,
-) -> Result<(Machine, consensus::Start), StopReason> {
-    let mut machine = Machine::open(Arc::clone(backend), config.state)?;
+) -> Result<(ReplicatedState, consensus::Start), StopReason> {
+    let mut machine = ReplicatedState::open(Arc::clone(backend), config.state)?;
     if machine.published().members.removed.contains(&opened.identity.node) {
         return Err(StopReason::Removed);
     }
@@ -274,7 +274,7 @@ fn open_state(
         if let Some(raise) = &config.revision_raise {
             raise_revision(opened, &**backend, machine.published(), raise)?;
             drop(machine);
-            machine = Machine::open(Arc::clone(backend), config.state)?;
+            machine = ReplicatedState::open(Arc::clone(backend), config.state)?;
         }
     }
     check_members(config.members_max, machine.published())?;
@@ -378,7 +378,7 @@ pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog:
 }
 
 fn new_applier(
-    machine: Machine,
+    machine: ReplicatedState,
     hub: Hub,
     config: &Config,
     pace: Arc<Pace>,

@@ -49,7 +49,7 @@ impl MemberThreads {
         Self {
             journal: effects.journal.clone(),
             free_space: space.free_space(),
-            log_writer: spawn(effects, "keep", |effects| {
+            log_writer: spawn(effects, "write-log", |effects| {
                 effects
                     .queues
                     .log_writer

@@ -123,7 +123,7 @@ impl MemberServers {
     }
 
     /// Creates the API of a running member, and starts serving the peer URLs and the metrics URLs.
-    pub(crate) fn serve_peers(
+    pub(crate) fn start_api_and_serve_peers(
         &mut self,
         (handle, autopilot_tasks): (&MemberHandle, &AutopilotTasks),
         (peers, mut peer_services, workers): (BoundSockets, PeerServices, ConnectionThreads),
@@ -157,7 +157,7 @@ impl MemberServers {
         peer_services.enrollment_routes =
             machine_dir.map(|_| enrolment::routes(&autopilot_tasks.pilot));
         self.peer_addresses = peers.addresses();
-        self.peers = Some(serve_peers(peers, peer_services, workers, ctx)?);
+        self.peers = Some(serve_peer_urls(peers, peer_services, workers, ctx)?);
         if let Some((_, router)) = &self.metrics {
             router.get_or_init(|| api.monitoring_router());
             for url in ctx.config.monitoring.listen_urls.iter().flat_map(Urls::iter) {
@@ -211,7 +211,7 @@ pub(crate) fn start_peer_thread(
 }
 
 /// Serves the peer URLs.
-pub(crate) fn serve_peers(
+pub(crate) fn serve_peer_urls(
     peers: BoundSockets,
     peer_services: PeerServices,
     workers: ConnectionThreads,

@@ -125,7 +125,7 @@ pub(crate) struct Quarantine {
 /// An opened log and state machine that are consistent with each other.
 pub(crate) struct LoadedStorage {
     pub(crate) log: Opened,
-    machine: (MemberStore, state::Machine),
+    machine: (MemberStore, state::ReplicatedState),
     start: consensus::Start,
 }
 
@@ -240,7 +240,7 @@ impl Member {
     pub(crate) fn open_engine(
         &self,
         parameters: &Parameters,
-    ) -> Result<(MemberStore, state::Machine), MemberStop> {
+    ) -> Result<(MemberStore, state::ReplicatedState), MemberStop> {
         MemberStore::open((self.id, self.release.level), &self.disk, parameters)
     }
 

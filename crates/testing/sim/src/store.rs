@@ -46,7 +46,7 @@ impl MemberStore {
         (id, level): (NodeId, Level),
         disk: &Disk,
         parameters: &Parameters,
-    ) -> Result<(Self, state::Machine), MemberStop> {
+    ) -> Result<(Self, state::ReplicatedState), MemberStop> {
         let engine = Arc::new(disk.open_engine()?);
         let config = state::Config { level, ..config(id, parameters) };
         // Members differ in this limit, which must have no effect on their state. With the small
@@ -54,7 +54,7 @@ impl MemberStore {
         let is_small = parameters.ring_bytes == 500 && id.0 % 2 == 1;
         let small = NonZeroUsize::new(mvcc::change_memory(100, 0)).filter(|_| is_small);
         let batch_bytes_max = small.unwrap_or(NonZeroUsize::MAX);
-        let machine = state::Machine::open(engine.clone(), config)?;
+        let machine = state::ReplicatedState::open(engine.clone(), config)?;
         let machine = machine.with_batch_bytes_max(batch_bytes_max);
         let published = RefCell::new(Arc::clone(machine.published()));
         Ok((
@@ -82,7 +82,7 @@ impl MemberStore {
     }
 
     pub(crate) fn revision(&self) -> Revision {
-        self.published().snapshot.revision()
+        self.published().keys.revision()
     }
 
     /// Returns the range of readable revisions.
@@ -171,9 +171,9 @@ impl MemberStore {
     }
 
     /// Replaces the engine's content with these records, and opens the state machine again.
-    pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, state::Halt> {
+    pub(crate) fn replace(&self, records: &Records) -> Result<state::ReplicatedState, state::Halt> {
         self.engine.replace(&mut RecordsReader::new(records))?;
-        let machine = state::Machine::open(self.engine.clone(), self.config)?;
+        let machine = state::ReplicatedState::open(self.engine.clone(), self.config)?;
         Ok(machine.with_batch_bytes_max(self.batch_bytes_max))
     }
 
@@ -183,13 +183,13 @@ impl MemberStore {
         // few events is too large to load, so that it is read lazily.
         let request =
             ReadRequest { bytes_max: 1 << 10, revision_bytes_max: 300, ..request.clone() };
-        or_stop(request.read(&self.published().snapshot))
+        or_stop(request.read(&self.published().keys))
     }
 
     /// Completes a lazy watch response with its events from the engine. Returns `None` if they are
     /// compacted.
     pub(crate) fn load_events(&self, pending: &PendingResponse) -> Result<Option<Response>, Fault> {
-        pending.load(&self.published().snapshot)
+        pending.load(&self.published().keys)
     }
 
     /// Returns the key's record before the event, for watchers that request `prev_kv`.
@@ -198,7 +198,7 @@ impl MemberStore {
         revision: Revision,
         event: &mvcc::Event,
     ) -> Result<Option<Bytes>, MemberStop> {
-        or_stop(self.published().snapshot.previous(revision, event))
+        or_stop(self.published().keys.previous(revision, event))
     }
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn all_events(
             read_bytes_max: 0,
             revision_bytes_max: usize::MAX,
         };
-        let read = applied.published.snapshot.select(*revision, *revision, selection);
+        let read = applied.published.keys.select(*revision, *revision, selection);
         events.extend(or_stop(read)?.0);
     }
     Ok(events)
@@ -224,13 +224,13 @@ pub(crate) fn all_events(
 
 /// Returns the range of revisions that are readable in a state.
 pub(crate) fn revision_range(published: &Published) -> RevisionRange {
-    let snapshot = &published.snapshot;
-    RevisionRange { newest: snapshot.revision().0, compacted: snapshot.compacted().0 }
+    let keys = &published.keys;
+    RevisionRange { newest: keys.revision().0, compacted: keys.compacted().0 }
 }
 
 /// The last finished compaction and the size of the stored data; `None` while a compaction runs.
 pub(crate) fn settled_size(published: &Published) -> Option<(Revision, u64)> {
-    let compacted = published.snapshot.compacted();
+    let compacted = published.keys.compacted();
     (!published.is_compacting()).then(|| (compacted, published.size()))
 }
 
@@ -247,17 +247,17 @@ pub(crate) fn collect_records(source: &mut dyn backend::Records) -> Result<Recor
 pub(crate) fn load(
     records: &Records,
     config: state::Config,
-) -> Result<state::Machine, state::Halt> {
+) -> Result<state::ReplicatedState, state::Halt> {
     let engine = MemBackend::open(&MemDisk::new())?;
     engine.replace(&mut RecordsReader::new(records))?;
-    state::Machine::open(Arc::new(engine), config)
+    state::ReplicatedState::open(Arc::new(engine), config)
 }
 
 /// Hashes everything that members must agree on: the keys at the newest, a recent and the oldest
 /// readable revision, the keys that the oldest one changed, and all tables that do not contain
 /// keys. Compaction progress is excluded, because it differs between members.
 pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
-    let reader = published.snapshot.reader();
+    let reader = published.keys.reader();
     let newest = reader.newest();
     let oldest = reader.compacted().max(Revision(1));
     let mut hasher = TraceHasher::new();
@@ -274,12 +274,12 @@ pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
     // A compaction retains the tombstones at its revision, but no range and no hash reveals them.
     // Each key counts once, because the compaction removes all but its last version in that
     // revision.
-    let changes = or_stop(published.snapshot.changes(oldest, oldest, usize::MAX))?;
+    let changes = or_stop(published.keys.changes(oldest, oldest, usize::MAX))?;
     let events = changes.iter().flat_map(|it| &it.events);
     for key in events.map(|event| &event.key[..]).collect::<BTreeSet<_>>() {
         hasher.add(key);
     }
-    let view = published.snapshot.view();
+    let view = published.keys.view();
     for table in TABLES.iter().filter(|table| !mvcc::KEY_TABLES.contains(table)) {
         add_table(&mut hasher, &**view, *table)?;
     }

@@ -8,19 +8,19 @@ use units::Revision;
 
 use super::counting_view::CountingView;
 use super::world::{World, delete_numbered, numbered_interval, numbered_key, put};
-use crate::{Interval, Snapshot};
+use crate::{Interval, KeyView};
 
 /// Returns the number of live keys in each block.
 fn block_sizes(world: &World) -> Vec<u64> {
-    let fences = &world.snapshot.store().fences;
+    let fences = &world.key_view.store().fences;
     let blocks = iter::successors(Some(fences.block(b"")), |block| fences.next_block(block));
     blocks.map(|block| block.live).collect()
 }
 
 /// Returns a count, and the numbers of heads and of versions that it reads.
 fn count_with_cost(world: &World, keys: &Interval, at: i64) -> (u64, (usize, usize)) {
-    let (counting, snapshot) = CountingView::wrap(world);
-    (snapshot.reader().count(keys, Revision(at)).expect("no faults"), counting.take_counts())
+    let (counting, key_view) = CountingView::wrap(world);
+    (key_view.reader().count(keys, Revision(at)).expect("no faults"), counting.take_counts())
 }
 
 /// Overwrites the key `last`, and compacts all tombstones.
@@ -78,8 +78,8 @@ fn a_count_reads_only_the_short_sides_of_the_blocks_at_its_ends() {
 #[test]
 fn a_counter_does_not_read_the_keys_of_a_page_again() {
     let world = World::with_keys(200, |_| 0);
-    let (counting, snapshot) = CountingView::wrap(&world);
-    let reader = snapshot.reader();
+    let (counting, key_view) = CountingView::wrap(&world);
+    let reader = key_view.reader();
     let keys = Interval::all().from(numbered_key(2).into());
     for (page_keys, heads) in [(0, 6), (4, 2), (10, 0)] {
         let mut counter = reader.counter(&keys, Revision(2)).expect("the range spans blocks");
@@ -96,12 +96,12 @@ fn a_count_at_an_old_revision_takes_the_cheapest_way() {
     world.put_each("new", &[""; 9]);
     let all = Interval::all();
     let few = numbered_interval(16..20);
-    assert!(world.snapshot.reader().counts_quickly(Revision(2)));
+    assert!(world.key_view.reader().counts_quickly(Revision(2)));
     let (count, (heads, versions)) = count_with_cost(&world, &all, 2);
     assert_eq!((count, heads, versions), (200, 0, 0), "the recent changes are in memory");
 
-    world.snapshot = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
-    let reader = world.snapshot.reader();
+    world.key_view = KeyView::open(world.key_view.view().clone()).expect("no faults");
+    let reader = world.key_view.reader();
     assert_eq!([2, 12].map(|at| reader.counts_quickly(Revision(at))), [false, true]);
     assert_eq!(count_with_cost(&world, &all, 2), (200, (0, 11)), "few changes are undone");
     assert_eq!(count_with_cost(&world, &few, 2), (4, (8, 0)), "few keys are scanned");
@@ -111,6 +111,6 @@ fn a_count_at_an_old_revision_takes_the_cheapest_way() {
 fn only_a_range_of_the_requested_size_has_a_middle() {
     let world = World::with_keys(200, |_| 0);
     // The estimate leaves out the first block, so it is 80 keys.
-    let middle = |counts| world.snapshot.reader().middle(&numbered_interval(0..88), counts);
+    let middle = |counts| world.key_view.reader().middle(&numbered_interval(0..88), counts);
     assert_eq!([0..80, 80..81, 81..200].map(middle), [None, Some(numbered_key(48).into()), None]);
 }

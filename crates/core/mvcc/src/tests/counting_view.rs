@@ -7,7 +7,7 @@ use backend::{Bounds, Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 
 use super::world::World;
-use crate::Snapshot;
+use crate::KeyView;
 use crate::tables::{HEADS, REVISIONS};
 
 /// A view that counts the records that are read from it.
@@ -18,13 +18,13 @@ pub(super) struct CountingView {
 }
 
 impl CountingView {
-    /// Wraps the world's newest view. Returns the counting view, and a snapshot that reads through
+    /// Wraps the world's newest view. Returns the counting view, and a key view that reads through
     /// it.
-    pub(super) fn wrap(world: &World) -> (Arc<Self>, Snapshot) {
-        let view = world.snapshot.view().clone();
+    pub(super) fn wrap(world: &World) -> (Arc<Self>, KeyView) {
+        let view = world.key_view.view().clone();
         let this = Arc::new(Self { view, heads: 0.into(), versions: 0.into() });
-        let snapshot = Snapshot::new(this.clone(), world.snapshot.store().clone());
-        (this, snapshot)
+        let key_view = KeyView::new(this.clone(), world.key_view.store().clone());
+        (this, key_view)
     }
 
     fn count_read(&self, table: Table) {

@@ -8,7 +8,7 @@ use backend::Direction;
 use super::model::{Model, TestRng};
 use super::world::{SMALL_BUDGET, World, delete, put};
 use crate::tables::{CURRENT, KEYSPACE};
-use crate::{Interval, Snapshot};
+use crate::{Interval, KeyView};
 
 /// The newest version is a tombstone, and the crash comes before or after each batch of the
 /// compaction that could remove it.
@@ -22,7 +22,7 @@ fn a_crash_in_a_compaction_does_not_lower_the_revision() {
         world.schedule_compaction(revision).expect("it can be compacted");
         while !world.compact_step(SMALL_BUDGET) {}
         let world = world.crash(surviving_batches);
-        assert_eq!(world.snapshot.revision().0, revision);
+        assert_eq!(world.key_view.revision().0, revision);
         let mut world = world;
         assert_eq!(world.run(&[put("b", "1")]), revision + 1);
     }
@@ -87,8 +87,8 @@ fn a_crash_leaves_a_prefix_of_the_history_and_compaction_resumes() {
         let mut world = world.crash(surviving_batches);
         let model = &models[surviving_batches];
         while !world.compact_step(SMALL_BUDGET) {}
-        assert_eq!(world.snapshot.revision().0, model.revision());
-        assert_eq!(world.snapshot.compacted().0, model.compacted);
+        assert_eq!(world.key_view.revision().0, model.revision());
+        assert_eq!(world.key_view.compacted().0, model.compacted);
         for at in model.compacted.max(1)..=model.revision() {
             let all: Vec<_> = model.at(at).values().cloned().collect();
             assert_eq!(world.scan(&Interval::all(), at, Direction::Ascending), all);
@@ -103,6 +103,6 @@ fn the_revision_is_at_least_that_of_the_newest_version() {
     let mut group = world.group();
     group.tables_mut().delete(KEYSPACE, CURRENT.to_vec());
     world.commit(group);
-    let reopened = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
+    let reopened = KeyView::open(world.key_view.view().clone()).expect("no faults");
     assert_eq!(reopened.revision().0, 3);
 }

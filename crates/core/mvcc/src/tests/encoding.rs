@@ -77,7 +77,7 @@ fn events_encode_like_protobuf() {
         assert_eq!(changes.events[0].encoded, event.encode_to_vec());
     }
     // A watcher that reads the events from the engine gets the same bytes.
-    let stored = world.snapshot.changes(Revision(2), Revision(3), usize::MAX).expect("no faults");
+    let stored = world.key_view.changes(Revision(2), Revision(3), usize::MAX).expect("no faults");
     let live: Vec<_> = changes.iter().flatten().map(|one| one.events[0].encoded.clone()).collect();
     let read: Vec<_> = stored.iter().map(|one| one.events[0].encoded.clone()).collect();
     assert_eq!(live, read);

@@ -31,7 +31,7 @@ fn hashes_match_those_recorded_from_etcd() {
                 compacted: Revision(number(&recorded["compacted"])),
                 revision: Revision(number(&recorded["revision"])),
             };
-            let actual = world.snapshot.reader().hash(HashScope::Revision(expected.revision));
+            let actual = world.key_view.reader().hash(HashScope::Revision(expected.revision));
             assert_eq!(actual, Ok(Ok(expected)));
             hashes += 1;
         }

@@ -30,7 +30,7 @@ fn the_hash_before_a_compaction_counts_a_live_key_or_a_tombstone_as_kept() {
         let (mut world, model) = after_compaction(&[op]);
         world.schedule_compaction(4).expect("it can be compacted");
         let scope = HashScope::BeforeCompaction { former: Revision(3), to: Revision(4) };
-        let hash = world.snapshot.reader().hash(scope).expect("no faults");
+        let hash = world.key_view.reader().hash(scope).expect("no faults");
         assert_eq!(hash.map(|hash| hash.hash), Ok(model.hash(4, 3, true)));
     }
 }
@@ -45,7 +45,7 @@ fn the_former_hash_differs_only_if_a_revision_deletes_every_key_that_it_puts() {
     ];
     for (ops, differs) in cases {
         let (world, model) = after_compaction(ops);
-        let reader = world.snapshot.reader();
+        let reader = world.key_view.reader();
         let scope = HashScope::Revision(Revision(4));
         let [current, former] = [reader.hash(scope), reader.former_hash(scope)]
             .map(|hash| hash.expect("no faults").expect("the revision exists").hash);
@@ -59,9 +59,9 @@ fn a_cached_hash_reads_only_the_versions_near_a_change() {
     let mut cache = HashCache::default();
     world.compact(2);
     let mut versions_read = |world: &World| {
-        let (counting, snapshot) = CountingView::wrap(world);
-        let cached = cache.hash(&snapshot.reader(), Revision(0)).expect("no faults");
-        let stored = world.snapshot.reader().hash(HashScope::Revision(Revision(0)));
+        let (counting, key_view) = CountingView::wrap(world);
+        let cached = cache.hash(&key_view.reader(), Revision(0)).expect("no faults");
+        let stored = world.key_view.reader().hash(HashScope::Revision(Revision(0)));
         assert_eq!(Ok(cached), stored.map(Result::ok));
         counting.take_counts().1
     };

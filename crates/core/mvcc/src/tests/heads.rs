@@ -23,8 +23,8 @@ fn only_the_first_write_of_a_key_reads_its_head_from_the_engine() {
     let mut world = World::new();
     world.run(&[put("a", "1"), put("b", "1")]);
     world.heads = Heads::new();
-    let (counting, snapshot) = CountingView::wrap(&world);
-    let mut group = Group::new(&snapshot, Heads::new());
+    let (counting, key_view) = CountingView::wrap(&world);
+    let mut group = Group::new(&key_view, Heads::new());
     put_command(&mut group, "a", b"2");
     assert_eq!(counting.take_counts(), (1, 0));
     put_command(&mut group, "a", &[0; 3000]);
@@ -32,8 +32,8 @@ fn only_the_first_write_of_a_key_reads_its_head_from_the_engine() {
     let (_, _, heads) = group.finish();
     world.run(&[put("a", "2")]);
     world.run(&[put("a", "3")]);
-    let (counting, snapshot) = CountingView::wrap(&world);
-    let mut group = Group::new(&snapshot, heads);
+    let (counting, key_view) = CountingView::wrap(&world);
+    let mut group = Group::new(&key_view, heads);
     put_command(&mut group, "a", b"4");
     let deleted = group.delete_range(&interval("a", "")).expect("no faults");
     assert_eq!(deleted.len(), 1);
@@ -64,12 +64,12 @@ fn a_compaction_removes_deleted_keys_from_the_head_cache() {
 fn the_previous_value_can_come_from_the_same_group() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
-    let before = world.snapshot.clone();
+    let before = world.key_view.clone();
     let commands = [[put("k", "2")], [put("k", "3")], [delete("k")]].map(Vec::from);
     let changes = world.apply(&commands);
     for (changes, value) in changes.into_iter().flatten().zip(["1", "2", "3"]) {
-        for snapshot in [&before, &world.snapshot] {
-            let previous = snapshot.previous(changes.revision, &changes.events[0]);
+        for key_view in [&before, &world.key_view] {
+            let previous = key_view.previous(changes.revision, &changes.events[0]);
             let previous = previous.expect("no faults").map(|kv| decode(&kv).value);
             assert_eq!(previous, Some(value.into()));
         }
@@ -83,7 +83,7 @@ fn a_scan_does_not_read_ahead_beyond_its_limit() {
     for number in (0..40).rev() {
         world.run(&[put(&format!("{number:02}"), &large)]);
     }
-    let (counting, snapshot) = CountingView::wrap(&world);
+    let (counting, key_view) = CountingView::wrap(&world);
     for order in [Direction::Ascending, Direction::Descending] {
         for limit in [1, 2, 3, 7, 40] {
             let mut seen: Vec<String> = Vec::new();
@@ -94,7 +94,7 @@ fn a_scan_does_not_read_ahead_beyond_its_limit() {
                 seen.push(String::from_utf8_lossy(record.key()).into_owned());
                 if seen.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
-            snapshot.reader().scan(&all_keys, Revision(41), walk, &mut visit).expect("no faults");
+            key_view.reader().scan(&all_keys, Revision(41), walk, &mut visit).expect("no faults");
             let mut keys: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
             if order == Direction::Descending {
                 keys.reverse();
@@ -110,7 +110,7 @@ fn a_scan_does_not_read_ahead_beyond_its_limit() {
         ControlFlow::Continue(())
     };
     let all_keys = Interval::all();
-    snapshot.reader().scan(&all_keys, Revision(41), walk, &mut visit).expect("no faults");
+    key_view.reader().scan(&all_keys, Revision(41), walk, &mut visit).expect("no faults");
     assert_eq!((all, counting.take_counts()), (40, (40, 0)), "a scan of keys reads no versions");
 }
 
@@ -128,14 +128,14 @@ fn read_ahead_is_limited_in_bytes_and_grows_beyond_the_first_window() {
                 world.run(&[put(key, &"v".repeat(value_bytes))]);
                 world.put_each("z", &[""; 8][..revisions_between]);
             }
-            let (counting, snapshot) = CountingView::wrap(&world);
+            let (counting, key_view) = CountingView::wrap(&world);
             let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead };
             let mut remaining = consumed;
             let mut visit = |_: crate::ScannedRecord<'_>| {
                 remaining -= 1;
                 if remaining > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
-            let reader = snapshot.reader();
+            let reader = key_view.reader();
             let keys = Interval::all();
             reader.scan(&keys, reader.newest(), walk, &mut visit).expect("no faults");
             let case = (revisions_between, value_bytes, ahead, consumed);
@@ -152,8 +152,8 @@ fn small_values_are_inlined_even_if_larger_ones_exceed_the_budget() {
     }
     world.run(&[put("a", &"v".repeat(100))]);
     world.run(&[put("b", "2")]);
-    let (counting, snapshot) = CountingView::wrap(&world);
-    let reader = snapshot.reader();
+    let (counting, key_view) = CountingView::wrap(&world);
+    let reader = key_view.reader();
     for (key, versions) in [(b"a", 1), (b"b", 0)] {
         assert!(reader.get(key, reader.newest()).expect("no faults").is_some());
         assert_eq!(counting.take_counts(), (1, versions));
@@ -167,8 +167,8 @@ fn a_store_just_over_the_inline_budget_still_inlines_most_overwrites() {
     let keys: Vec<String> = (0..20).map(|number| format!("{number:02}")).collect();
     let mut put_all_and_count_pointers = || {
         keys.iter().for_each(|key| _ = world.run(&[put(key, "1")]));
-        let (counting, snapshot) = CountingView::wrap(&world);
-        let reader = snapshot.reader();
+        let (counting, key_view) = CountingView::wrap(&world);
+        let reader = key_view.reader();
         for key in &keys {
             assert!(reader.get(key.as_bytes(), reader.newest()).expect("no faults").is_some());
         }

@@ -12,8 +12,8 @@ use super::world::{
     World, apply_command, delete, delete_numbered, numbered_interval, numbered_key, put,
 };
 use crate::{
-    Arena, Budget, Compaction, Event, Group, Interval, LargeRevision, Operations, Selection,
-    Snapshot, change_memory,
+    Arena, Budget, Compaction, Event, Group, Interval, KeyView, LargeRevision, Operations,
+    Selection, change_memory,
 };
 
 #[test]
@@ -39,7 +39,7 @@ fn a_compaction_step_stays_within_its_budget_and_counts_what_it_removes() {
         world.run(&[delete("key")]);
         let revision = world.run(&[put("other", "")]);
         world.schedule_compaction(revision).expect("it can be compacted");
-        let mut compaction = Compaction::pending(world.snapshot.store()).expect("it is due");
+        let mut compaction = Compaction::pending(world.key_view.store()).expect("it is due");
         let steps = [(); 3].map(|()| {
             let mut group = world.group();
             let (versions_max, bytes_max) = budget;
@@ -85,7 +85,7 @@ fn a_delete_in_chunks_can_resume_and_has_the_result_of_a_single_one() {
         rest.expect("keys are left")
     };
     let rest = delete_chunk(&mut group, &numbered_interval(1..9));
-    let stored = Snapshot::open(world.backend.view()).expect("no faults");
+    let stored = KeyView::open(world.backend.view()).expect("no faults");
     let mut group = Group::resume(&stored, group.changes());
     assert!(group.is_full(usize::MAX));
     let rest = delete_chunk(&mut group, &rest);
@@ -95,8 +95,8 @@ fn a_delete_in_chunks_can_resume_and_has_the_result_of_a_single_one() {
     assert_eq!(group.unlisted(), Some(&LargeRevision { revision: Revision(3), lowest, highest }));
     world.commit(group);
     let state = |world: &World| {
-        let changes = world.snapshot.changes(Revision(3), Revision(3), usize::MAX);
-        (changes, world.count(&Interval::all(), 3), world.snapshot.size())
+        let changes = world.key_view.changes(Revision(3), Revision(3), usize::MAX);
+        (changes, world.count(&Interval::all(), 3), world.key_view.size())
     };
     assert_eq!(state(&world), state(&whole));
 }
@@ -107,7 +107,7 @@ fn a_selection_ends_at_a_revision_once_it_exceeds_a_limit() {
     let value = "v".repeat(1_000);
     let revisions = [&["a"][..], &["b"], &["c", "d"], &["e"]];
     world.apply(&revisions.map(|keys| keys.iter().map(|key| put(key, &value)).collect()));
-    let first = world.snapshot.changes(Revision(2), Revision(2), 0).expect("no faults");
+    let first = world.key_view.changes(Revision(2), Revision(2), 0).expect("no faults");
     let event = first[0].events[0].memory();
     let none = usize::MAX;
     // The limits on kept bytes, read bytes and one revision, and the last complete revision.
@@ -122,7 +122,7 @@ fn a_selection_ends_at_a_revision_once_it_exceeds_a_limit() {
         let wants = &mut |_, _: &[u8]| true;
         let selection = Selection { wants, kept_bytes_max, read_bytes_max, revision_bytes_max };
         let (changes, last) =
-            world.snapshot.select(Revision(2), Revision(5), selection).expect("no faults");
+            world.key_view.select(Revision(2), Revision(5), selection).expect("no faults");
         let revisions = Vec::from_iter(changes.iter().map(|changes| changes.revision.0));
         assert_eq!((revisions, last.0), (Vec::from_iter(2..=through), through));
     }
@@ -146,8 +146,8 @@ fn folded_keys_with_one_prefix_are_sorted_in_several_passes_if_they_are_large() 
     for (value_bytes, passes) in [(0, 1), (100, 2)] {
         let mut world = World::new();
         world.run(&["key1", "key2"].map(|key| put(key, &"v".repeat(value_bytes))));
-        let (counting, snapshot) = CountingView::wrap(&world);
-        world.snapshot = snapshot;
+        let (counting, key_view) = CountingView::wrap(&world);
+        world.key_view = key_view;
         assert_eq!(world.scan(&Interval::all(), 2, Direction::Ascending).len(), 2);
         // The scan passes both keys once, and each pass reads them again.
         assert_eq!(counting.take_counts().0, 2 + 2 * passes, "values of {value_bytes} bytes");

@@ -10,7 +10,7 @@ use super::model::{Model, TestRng, is_in_range};
 use super::world::{SMALL_BUDGET, World, decode, interval};
 use crate::tables::{HEADS, KeyHead, REVISIONS};
 use crate::{
-    Budget, Compaction, EventKind, Hash, HashCache, HashScope, Interval, RevisionKey, Snapshot,
+    Budget, Compaction, EventKind, Hash, HashCache, HashScope, Interval, KeyView, RevisionKey,
     Stored,
 };
 
@@ -44,11 +44,11 @@ fn an_imported_history_matches_the_model() {
             group.tables_mut().put(table, key, value);
             backend::Step::Next
         };
-        source.snapshot.each_stored(&mut import).expect("no faults");
+        source.key_view.each_stored(&mut import).expect("no faults");
         group.set_compacted(Revision(model.compacted), Revision(model.compacted));
         world.commit(group);
-        world.snapshot = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
-        assert_eq!(world.snapshot.size(), source.snapshot.size());
+        world.key_view = KeyView::open(world.key_view.view().clone()).expect("no faults");
+        assert_eq!(world.key_view.size(), source.key_view.size());
         for _ in 0..5 {
             check(&mut rng, &world, &model);
             random_step(&mut rng, &mut world, &mut model);
@@ -69,7 +69,7 @@ fn a_cached_hash_equals_the_hash_of_the_stored_data() {
             for _ in 0..=rng.below(2) {
                 random_step(&mut rng, &mut world, &mut model);
             }
-            let reader = world.snapshot.reader();
+            let reader = world.key_view.reader();
             let at = Revision(model.revision() - rng.below(3).cast_signed());
             match cache.hash(&reader, at).expect("no faults") {
                 Some(hash) => {
@@ -88,7 +88,7 @@ fn a_cached_hash_misses_corruption_until_the_store_is_reopened() {
     let mut world = World::new();
     let mut cache = HashCache::default();
     let mut hashes = |world: &World| {
-        let reader = world.snapshot.reader();
+        let reader = world.key_view.reader();
         let at = Revision(20);
         let stored = reader.hash(HashScope::Revision(at)).expect("no faults").ok();
         (cache.hash(&reader, at).expect("no faults"), stored)
@@ -100,7 +100,7 @@ fn a_cached_hash_misses_corruption_until_the_store_is_reopened() {
     world.commit(group);
     let (cached, stored) = hashes(&world);
     assert!(cached == before && stored != before);
-    world.snapshot = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
+    world.key_view = KeyView::open(world.key_view.view().clone()).expect("no faults");
     assert_eq!(hashes(&world), (stored, stored));
 }
 
@@ -138,8 +138,8 @@ fn random_step(rng: &mut TestRng, world: &mut World, model: &mut Model) {
 }
 
 fn check(rng: &mut TestRng, world: &World, model: &Model) {
-    assert_eq!(world.snapshot.revision().0, model.revision());
-    assert_eq!(world.snapshot.compacted().0, model.compacted);
+    assert_eq!(world.key_view.revision().0, model.revision());
+    assert_eq!(world.key_view.compacted().0, model.compacted);
     for _ in 0..6 {
         let lowest = model.compacted.max(1);
         let span = (model.revision() - lowest).unsigned_abs() + 1;
@@ -150,12 +150,12 @@ fn check(rng: &mut TestRng, world: &World, model: &Model) {
     check_changes(rng, world, model);
     check_memory(world);
     check_heads(world);
-    assert_eq!(world.snapshot.reader().heads_match_history(), Ok(true));
+    assert_eq!(world.key_view.reader().heads_match_history(), Ok(true));
 }
 
 #[test]
 fn a_head_that_is_old_missing_or_changed_does_not_match_the_history() {
-    let head = |world: &World| world.snapshot.view().get(HEADS, b"a").expect("no faults");
+    let head = |world: &World| world.key_view.view().get(HEADS, b"a").expect("no faults");
     for fault in ["old", "missing", "changed", "surplus"] {
         let mut world = World::new();
         world.put_each("a", &["1"]);
@@ -173,7 +173,7 @@ fn a_head_that_is_old_missing_or_changed_does_not_match_the_history() {
             }
         }
         world.commit(group);
-        assert_eq!(world.snapshot.reader().heads_match_history(), Ok(false), "{fault}");
+        assert_eq!(world.key_view.reader().heads_match_history(), Ok(false), "{fault}");
     }
 }
 
@@ -198,7 +198,7 @@ fn check_reads(rng: &mut TestRng, world: &World, model: &Model, at: i64) {
     let some = world.scan_some(&keys, at, Direction::Ascending, 2);
     assert_eq!(some[..], expected[..expected.len().min(2)]);
     assert_eq!(world.get(&start, at).as_ref(), model.at(at).get(&start));
-    let meta = world.snapshot.reader().meta(&start).expect("no faults");
+    let meta = world.key_view.reader().meta(&start).expect("no faults");
     let newest = model.at(model.revision()).get(&start);
     assert_eq!(
         meta.map(|meta| (meta.create.0, meta.modified.0, meta.version, meta.lease.0)),
@@ -210,7 +210,7 @@ fn check_hash(world: &World, model: &Model, at: i64) {
     let hash = model.hash(at, model.compacted, false);
     let expected = Hash { hash, compacted: Revision(model.compacted), revision: Revision(at) };
     let scope = HashScope::Revision(Revision(at));
-    assert_eq!(world.snapshot.reader().hash(scope), Ok(Ok(expected)));
+    assert_eq!(world.key_view.reader().hash(scope), Ok(Ok(expected)));
 }
 
 fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
@@ -220,7 +220,7 @@ fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
     let mut next = Revision(from);
     let mut seen = Vec::new();
     while next <= to {
-        let some = world.snapshot.changes(next, to, bytes_max).expect("no faults");
+        let some = world.key_view.changes(next, to, bytes_max).expect("no faults");
         next = some.last().expect("every revision has changes").revision.next();
         seen.extend(some);
     }
@@ -231,12 +231,12 @@ fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
             assert_eq!((changes.revision.0, &event.key), (change.main, &change.kv.key));
             assert_eq!(event.kind == EventKind::Delete, change.tombstone);
             assert_eq!(event.create, !change.tombstone && change.kv.version == 1);
-            let previous = world.snapshot.previous(changes.revision, event).expect("no faults");
+            let previous = world.key_view.previous(changes.revision, event).expect("no faults");
             let before = model.at(change.main - 1).get(&change.kv.key[..]);
             assert_eq!(previous.map(|kv| decode(&kv)).as_ref(), before);
             let mut resolved = event.clone();
-            world.snapshot.resolve_previous(changes.revision, &mut resolved).expect("no faults");
-            let previous = world.snapshot.previous(changes.revision, &resolved).expect("no faults");
+            world.key_view.resolve_previous(changes.revision, &mut resolved).expect("no faults");
+            let previous = world.key_view.previous(changes.revision, &resolved).expect("no faults");
             assert_eq!(previous.map(|kv| decode(&kv)).as_ref(), before);
         }
     }
@@ -245,26 +245,26 @@ fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
 
 /// Checks that the in-memory state equals the state that a restart would load from the engine.
 fn check_memory(world: &World) {
-    let opened = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
-    let revisions = |snapshot: &Snapshot| {
-        let store = snapshot.store();
+    let opened = KeyView::open(world.key_view.view().clone()).expect("no faults");
+    let revisions = |key_view: &KeyView| {
+        let store = key_view.store();
         (store.revision, store.compacted, store.finished, store.size)
     };
-    assert_eq!(revisions(&opened), revisions(&world.snapshot));
-    assert_eq!(blocks(&opened), blocks(&world.snapshot));
+    assert_eq!(revisions(&opened), revisions(&world.key_view));
+    assert_eq!(blocks(&opened), blocks(&world.key_view));
 }
 
 /// Checks that the cached heads equal those in the engine.
 fn check_heads(world: &World) {
     for (key, head) in world.heads.iter() {
-        let value = crate::Unfolded(&**world.snapshot.view()).get(HEADS, key).expect("no faults");
+        let value = crate::Unfolded(&**world.key_view.view()).get(HEADS, key).expect("no faults");
         let stored = KeyHead::read(&value.expect("a cached head exists")).expect("a head is valid");
         assert_eq!(stored, head, "{key:?}");
     }
 }
 
-fn blocks(snapshot: &Snapshot) -> Vec<(Vec<u8>, u64, bool)> {
-    let fences = &snapshot.store().fences;
+fn blocks(key_view: &KeyView) -> Vec<(Vec<u8>, u64, bool)> {
+    let fences = &key_view.store().fences;
     let mut all = Vec::new();
     let mut block = Some(fences.block(b""));
     while let Some(one) = block {
@@ -288,7 +288,7 @@ fn a_compaction_keeps_exactly_the_readable_versions() {
         let to = 2 + i64::try_from(rng.below(model.revision().unsigned_abs() - 2)).expect("small");
         let before = HashScope::BeforeCompaction { former: Revision(-1), to: Revision(to) };
         world.schedule_compaction(to).expect("it can be compacted");
-        let hash = world.snapshot.reader().hash(before).expect("no faults").expect("it is there");
+        let hash = world.key_view.reader().hash(before).expect("no faults").expect("it is there");
         assert_eq!(hash.hash, model.hash(to, -1, true));
         while !world.compact_step(SMALL_BUDGET) {}
         let remaining: Vec<(i64, u32)> = stored_versions(&world);
@@ -316,7 +316,7 @@ fn retained_versions(model: &Model, to: i64) -> Vec<(i64, u32)> {
 
 fn stored_versions(world: &World) -> Vec<(i64, u32)> {
     let mut all = Vec::new();
-    scan_all(world.snapshot.view().as_ref(), REVISIONS, &mut |key| {
+    scan_all(world.key_view.view().as_ref(), REVISIONS, &mut |key| {
         let at = RevisionKey::decode(key).expect("a key is a revision");
         all.push((at.main.0, at.sub));
     });
@@ -325,7 +325,7 @@ fn stored_versions(world: &World) -> Vec<(i64, u32)> {
 
 fn count_heads(world: &World) -> usize {
     let mut count = 0;
-    scan_all(world.snapshot.view().as_ref(), HEADS, &mut |_| count += 1);
+    scan_all(world.key_view.view().as_ref(), HEADS, &mut |_| count += 1);
     count
 }
 
@@ -343,9 +343,9 @@ fn scan_all(view: &dyn View, table: backend::Table, visit: &mut dyn FnMut(&[u8])
 fn a_compaction_is_pending_until_it_is_finished() {
     let mut world = World::new();
     world.run(&[super::world::put("a", "1")]);
-    assert!(Compaction::pending(world.snapshot.store()).is_none());
+    assert!(Compaction::pending(world.key_view.store()).is_none());
     world.schedule_compaction(2).expect("it can be compacted");
-    assert!(Compaction::pending(world.snapshot.store()).is_some());
+    assert!(Compaction::pending(world.key_view.store()).is_some());
     while !world.compact_step(SMALL_BUDGET) {}
-    assert!(Compaction::pending(world.snapshot.store()).is_none());
+    assert!(Compaction::pending(world.key_view.store()).is_none());
 }

@@ -22,7 +22,7 @@ fn keys(kvs: &[KeyValue]) -> Vec<String> {
 #[test]
 fn a_new_store_is_at_revision_1_and_compacts_once_at_0() {
     let mut world = World::new();
-    assert_eq!((world.snapshot.revision().0, world.snapshot.compacted().0), (1, -1));
+    assert_eq!((world.key_view.revision().0, world.key_view.compacted().0), (1, -1));
     assert_eq!(world.schedule_compaction(-1), Err(Refused::Compacted));
     assert_eq!(world.schedule_compaction(0), Ok(()));
     assert_eq!(world.schedule_compaction(0), Err(Refused::Compacted));
@@ -89,7 +89,7 @@ fn a_tombstone_contains_only_the_key() {
     let mut world = World::new();
     world.run(&[put("k", "1")]);
     world.run(&[delete("k")]);
-    let record = world.snapshot.reader().version(crate::RevisionKey::first(Revision(3)));
+    let record = world.key_view.reader().version(crate::RevisionKey::first(Revision(3)));
     let deleted = KeyValue { key: "k".into(), ..KeyValue::default() };
     assert_eq!(record.expect("it is there").bytes, deleted.encode_to_vec());
 }
@@ -103,10 +103,10 @@ fn a_key_can_be_put_and_deleted_in_one_revision() {
     assert_eq!(world.get("k", 3), None);
     assert_eq!(world.count(&interval("k", "l"), 3), 0);
     let seen = changes[0].as_ref().expect("it changed");
-    let read = world.snapshot.changes(Revision(3), Revision(3), usize::MAX).expect("no faults");
+    let read = world.key_view.changes(Revision(3), Revision(3), usize::MAX).expect("no faults");
     // Both events carry the value from before the whole revision.
     for event in seen.events.iter().chain(&read[0].events) {
-        let previous = world.snapshot.previous(Revision(3), event).expect("no faults");
+        let previous = world.key_view.previous(Revision(3), event).expect("no faults");
         assert_eq!(previous.map(|kv| decode(&kv).value), Some("before".into()), "{event:?}");
     }
 }
@@ -138,7 +138,7 @@ fn a_read_at_the_compacted_revision_is_complete() {
     world.run(&[put("a", "1"), put("b", "1")]);
     world.put_each("a", &["2", "3"]);
     world.compact(3);
-    let reader = world.snapshot.reader();
+    let reader = world.key_view.reader();
     assert_eq!(reader.resolve(Revision(2)), Err(Refused::Compacted));
     assert_eq!(reader.resolve(Revision(3)), Ok(Revision(3)));
     assert_eq!(reader.resolve(Revision(5)), Err(Refused::Future));
@@ -154,7 +154,7 @@ fn reads_below_a_compaction_are_refused_once_it_is_scheduled() {
     let mut world = World::new();
     world.put_each("a", &["1", "2"]);
     world.schedule_compaction(3).expect("it can be compacted");
-    assert_eq!(world.snapshot.reader().resolve(Revision(2)), Err(Refused::Compacted));
+    assert_eq!(world.key_view.reader().resolve(Revision(2)), Err(Refused::Compacted));
     assert_eq!(world.schedule_compaction(3), Err(Refused::Compacted));
     assert_eq!(world.schedule_compaction(4), Err(Refused::Future));
 }
@@ -166,12 +166,12 @@ fn a_watch_from_the_compacted_revision_receives_the_delete() {
     let deleted = world.apply(&[vec![delete("k")]]);
     world.run(&[put("k", "4")]);
     let deleted = &deleted[0].as_ref().expect("it changed").events[0];
-    assert!(world.snapshot.previous(Revision(5), deleted).expect("no faults").is_some());
+    assert!(world.key_view.previous(Revision(5), deleted).expect("no faults").is_some());
     world.compact(5);
     assert_eq!(world.history(5), ["5 delete k", "6 put k"]);
-    assert_eq!(world.snapshot.previous(Revision(5), deleted), Ok(None), "though it is in memory");
-    let changes = world.snapshot.changes(Revision(5), Revision(5), usize::MAX).expect("no faults");
-    assert_eq!(world.snapshot.previous(Revision(5), &changes[0].events[0]), Ok(None));
+    assert_eq!(world.key_view.previous(Revision(5), deleted), Ok(None), "though it is in memory");
+    let changes = world.key_view.changes(Revision(5), Revision(5), usize::MAX).expect("no faults");
+    assert_eq!(world.key_view.previous(Revision(5), &changes[0].events[0]), Ok(None));
     // The next compaction removes the tombstone.
     world.compact(6);
     assert_eq!(world.history(5), ["6 put k"]);
@@ -185,10 +185,10 @@ fn previous_values_are_found_if_a_command_changes_a_key_many_times() {
     world.run(&[put("k", "1")]);
     let ops = [delete("k"), put("k", "2"), put("k", "3"), delete("k"), put("k", "4")];
     let seen = world.apply(&[ops.to_vec()]).remove(0).expect("it changed something");
-    let read = world.snapshot.changes(Revision(3), Revision(3), usize::MAX).expect("no faults");
+    let read = world.key_view.changes(Revision(3), Revision(3), usize::MAX).expect("no faults");
     let before = world.get("k", 2);
     for event in seen.events.iter().chain(&read[0].events) {
-        let previous = world.snapshot.previous(Revision(3), event).expect("no faults");
+        let previous = world.key_view.previous(Revision(3), event).expect("no faults");
         assert_eq!(previous.map(|kv| decode(&kv)), before, "{event:?}");
     }
 }
@@ -201,9 +201,9 @@ fn each_key_of_a_revision_with_many_creations_has_its_own_previous_value() {
     let again = [put("k", "2"), put("n7", "2")];
     let ops = [delete("k")].into_iter().chain(created).chain(again).collect();
     let seen = world.apply(&[ops, vec![put("k", "3"), put("k", "4")]]);
-    let read = world.snapshot.changes(Revision(3), Revision(4), usize::MAX).expect("no faults");
+    let read = world.key_view.changes(Revision(3), Revision(4), usize::MAX).expect("no faults");
     let previous = |changes: &crate::Changes| {
-        let of = |event| world.snapshot.previous(changes.revision, event).expect("no faults");
+        let of = |event| world.key_view.previous(changes.revision, event).expect("no faults");
         changes.events.iter().map(of).collect::<Vec<_>>()
     };
     assert!(seen.iter().flatten().map(|it| previous(it)).eq(read.iter().map(|it| previous(it))));
@@ -249,7 +249,7 @@ fn a_count_spans_many_blocks() {
     for (from, to) in [(0u32, 500), (17, 390), (100, 101), (250, 250), (3, 4), (499, 500)] {
         let keys = interval(format!("{from:03}"), format!("{to:03}"));
         let expected = (from..to).filter(|number| number % 3 != 0).count() as u64;
-        let newest = world.snapshot.revision().0;
+        let newest = world.key_view.revision().0;
         assert_eq!(world.count(&keys, newest), expected, "{from}..{to}");
         for read in [0, 1, 5, 20, 400] {
             let counted = world.count_with_counter(&keys, newest, read);
@@ -259,15 +259,15 @@ fn a_count_spans_many_blocks() {
     }
     let all_keys = interval("", "\0");
     assert!(
-        world.count_with_counter(&all_keys, world.snapshot.revision().0, 20).is_some(),
+        world.count_with_counter(&all_keys, world.key_view.revision().0, 20).is_some(),
         "there are many blocks"
     );
     // Delete and compact all keys, which merges their blocks again.
     world.run(&[Op::Delete("0".into(), vec![0])]);
-    world.compact(world.snapshot.revision().0);
+    world.compact(world.key_view.revision().0);
     world.run(&[put("x", "")]);
-    world.compact(world.snapshot.revision().0);
-    assert_eq!(world.count(&Interval::all(), world.snapshot.revision().0), 1);
+    world.compact(world.key_view.revision().0);
+    assert_eq!(world.count(&Interval::all(), world.key_view.revision().0), 1);
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn keys_only_omits_the_value_and_the_lease() {
     world.run(&[Op::Put("a".into(), b"small".to_vec(), 9)]);
     world.run(&[Op::Put("b".into(), large.into_bytes(), 9)]);
     let mut seen = Vec::new();
-    let reader = world.snapshot.reader();
+    let reader = world.key_view.reader();
     let walk =
         Walk { order: Direction::Ascending, projection: Projection::Keys, ahead: usize::MAX };
     reader
@@ -341,7 +341,7 @@ fn an_empty_store_and_a_negative_revision_hash_as_in_etcd() {
     {
         let mut world = World::new();
         world.run(&ops);
-        let hash = world.snapshot.reader().hash(HashScope::Revision(Revision(requested)));
+        let hash = world.key_view.reader().hash(HashScope::Revision(Revision(requested)));
         let expected = Hash { hash: 1_084_519_789, compacted: Revision(-1), revision: hashed };
         assert_eq!(hash, Ok(Ok(expected)), "revision {requested}");
     }
@@ -352,7 +352,7 @@ fn a_hash_of_an_unavailable_revision_is_refused() {
     let mut world = World::new();
     world.put_each("a", &["1", "2"]);
     world.compact(3);
-    let hash = |at| world.snapshot.reader().hash(HashScope::Revision(Revision(at)));
+    let hash = |at| world.key_view.reader().hash(HashScope::Revision(Revision(at)));
     assert_eq!(hash(2), Ok(Err(Refused::Compacted)));
     assert_eq!(hash(4), Ok(Err(Refused::Future)));
 }
@@ -405,13 +405,13 @@ fn the_size_falls_as_soon_as_history_is_compacted() {
     let mut world = World::new();
     let value = "v".repeat(10_000);
     world.put_each("k", &[value.as_str(); 50]);
-    assert!(world.snapshot.size() > 500_000);
+    assert!(world.key_view.size() > 500_000);
     world.compact(51);
-    assert!((10_000..11_000).contains(&world.snapshot.size()), "{}", world.snapshot.size());
+    assert!((10_000..11_000).contains(&world.key_view.size()), "{}", world.key_view.size());
     world.run(&[delete("k")]);
     world.run(&[put("l", "")]);
     world.compact(53);
-    assert!(world.snapshot.size() < 100, "{}", world.snapshot.size());
+    assert!(world.key_view.size() < 100, "{}", world.key_view.size());
 }
 
 /// Covers a data directory without a stored size, and one that was modified by an older release
@@ -422,10 +422,10 @@ fn a_missing_or_stale_size_is_recomputed() {
     let mut world = World::new();
     world.run(&[put("a", "1"), put("b", "2")]);
     world.run(&[put("a", "3")]);
-    let size = world.snapshot.size();
+    let size = world.key_view.size();
     let wrong = [&3_i64.to_be_bytes()[..], &[0xff; 16], &5_u64.to_be_bytes()].concat();
     let stored =
-        world.snapshot.view().get(KEYSPACE, SIZE).expect("no faults").expect("the size is stored");
+        world.key_view.view().get(KEYSPACE, SIZE).expect("no faults").expect("the size is stored");
     assert_eq!(stored[..24], wrong[..24], "the stored revisions are not the test's");
     for (current, record, expected) in
         [(3_i64, None, size), (4, Some(&wrong), size), (3, Some(&wrong), 5)]
@@ -437,7 +437,7 @@ fn a_missing_or_stale_size_is_recomputed() {
             None => batch.delete(KEYSPACE, SIZE),
         }
         world.backend.write(batch).expect("no faults");
-        let opened = crate::Snapshot::open(world.backend.view()).expect("no faults");
+        let opened = crate::KeyView::open(world.backend.view()).expect("no faults");
         assert_eq!(opened.size(), expected);
     }
 }
@@ -451,8 +451,8 @@ fn a_long_key_marks_the_store_permanently() {
     let long = "k".repeat(crate::PLAIN_KEY_BYTES_MAX + 1);
     for (key, is_marked) in [(&long[1..], false), (&long, true), ("a", true)] {
         world.run(&[put(key, "")]);
-        world.snapshot = crate::Snapshot::open(world.backend.view()).expect("no faults");
-        let stored = world.snapshot.view().get(KEYSPACE, CURRENT).expect("no faults");
+        world.key_view = crate::KeyView::open(world.backend.view()).expect("no faults");
+        let stored = world.key_view.view().get(KEYSPACE, CURRENT).expect("no faults");
         assert_eq!(stored.expect("the revision is stored").len() != 8, is_marked);
     }
 }
@@ -466,7 +466,7 @@ fn a_scan_skips_a_deleted_range_before_and_after_its_compaction() {
     let revision = world.run(&[put("d", "")]);
     let check = |world: &World| {
         let deleted = interval("b020", "b280");
-        assert_eq!(world.snapshot.store().fences.occupied_ranges(&deleted), Some(Vec::new()));
+        assert_eq!(world.key_view.store().fences.occupied_ranges(&deleted), Some(Vec::new()));
         let listed =
             |order: Direction| keys(&world.scan(&Interval::all(), revision, order)).concat();
         assert_eq!([Direction::Ascending, Direction::Descending].map(listed), ["acd", "dca"]);

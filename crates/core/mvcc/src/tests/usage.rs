@@ -11,7 +11,7 @@ use crate::{Interval, Usage};
 const KEY_BYTES: u64 = 2;
 
 fn usage(world: &World, keys: &Interval, at: i64) -> Usage {
-    world.snapshot.reader().usage(keys, Revision(at)).expect("no faults")
+    world.key_view.reader().usage(keys, Revision(at)).expect("no faults")
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn the_sample_has_one_key_from_each_equal_part_of_the_range() {
     let world = World::with_keys(5_200, |_| 0);
     let ranks = Vec::from_iter(sample_ranks(5_120).map(|rank| rank as usize));
     assert!(ranks.iter().map(|rank| rank / 20).eq(0..256), "{ranks:?}");
-    let sample = world.snapshot.reader().sample(&numbered_interval(3..5_123), Revision(2));
+    let sample = world.key_view.reader().sample(&numbered_interval(3..5_123), Revision(2));
     let expected = ranks.iter().map(|rank| numbered_key(3 + rank).into_bytes());
     assert_eq!(sample, Ok(expected.collect()));
 }

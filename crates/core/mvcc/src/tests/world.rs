@@ -12,7 +12,7 @@ use prost::Message;
 use proto::mvccpb::KeyValue;
 use units::{LeaseId, Revision};
 
-use crate::{Budget, Changes, Compaction, Group, Heads, Interval, Snapshot, Walk};
+use crate::{Budget, Changes, Compaction, Group, Heads, Interval, KeyView, Walk};
 
 pub(super) const SMALL_BUDGET: Budget = Budget { versions_max: 3, bytes_max: 1 << 20 };
 
@@ -52,7 +52,7 @@ pub(super) fn delete_numbered(indexes: Range<usize>) -> Op {
 pub(super) struct World {
     pub(super) disk: MemDisk,
     pub(super) backend: MemBackend,
-    pub(super) snapshot: Snapshot,
+    pub(super) key_view: KeyView,
     pub(super) compaction: Option<Compaction>,
     pub(super) heads: Heads,
 }
@@ -72,9 +72,9 @@ impl World {
 
     pub(super) fn open(disk: MemDisk) -> Self {
         let backend = MemBackend::open(&disk).expect("the disk is not in use");
-        let snapshot = Snapshot::open(backend.view()).expect("an engine in memory does not fail");
-        let compaction = Compaction::pending(snapshot.store());
-        Self { disk, backend, snapshot, compaction, heads: Heads::new() }
+        let key_view = KeyView::open(backend.view()).expect("an engine in memory does not fail");
+        let compaction = Compaction::pending(key_view.store());
+        Self { disk, backend, key_view, compaction, heads: Heads::new() }
     }
 
     /// Simulates a crash and reopens the engine. Only the first `surviving_batches` unsynced
@@ -88,7 +88,7 @@ impl World {
 
     /// Starts a group of commands, which [`commit`](Self::commit) ends.
     pub(super) fn group(&mut self) -> Group {
-        Group::new(&self.snapshot, core::mem::take(&mut self.heads))
+        Group::new(&self.key_view, core::mem::take(&mut self.heads))
     }
 
     /// Writes a group and publishes it.
@@ -96,7 +96,7 @@ impl World {
         let (batch, store, heads) = group.finish();
         self.heads = heads;
         self.backend.write(batch).expect("an engine in memory does not fail");
-        self.snapshot = Snapshot::new(self.backend.view(), Arc::new(store));
+        self.key_view = KeyView::new(self.backend.view(), Arc::new(store));
     }
 
     /// Applies commands in one batch.
@@ -110,7 +110,7 @@ impl World {
     /// Applies one command in a batch of its own. Returns the revision after it.
     pub(super) fn run(&mut self, ops: &[Op]) -> i64 {
         self.apply(&[ops.to_vec()]);
-        self.snapshot.revision().0
+        self.key_view.revision().0
     }
 
     /// Puts each value in a revision of its own.
@@ -131,7 +131,7 @@ impl World {
     /// remains.
     pub(super) fn compact_step(&mut self, budget: Budget) -> bool {
         if self.compaction.is_none() {
-            self.compaction = Compaction::pending(self.snapshot.store());
+            self.compaction = Compaction::pending(self.key_view.store());
         }
         let Some(mut compaction) = self.compaction.take() else {
             return true;
@@ -142,7 +142,7 @@ impl World {
         if !done {
             self.compaction = Some(compaction);
         }
-        done && Compaction::pending(self.snapshot.store()).is_none()
+        done && Compaction::pending(self.key_view.store()).is_none()
     }
 
     pub(super) fn compact(&mut self, to: i64) {
@@ -151,12 +151,12 @@ impl World {
     }
 
     pub(super) fn get(&self, key: impl AsRef<[u8]>, at: i64) -> Option<KeyValue> {
-        let record = self.snapshot.reader().get(key.as_ref(), Revision(at)).expect("no faults");
+        let record = self.key_view.reader().get(key.as_ref(), Revision(at)).expect("no faults");
         record.map(|record| decode(&record.bytes))
     }
 
     pub(super) fn newest_value(&self, key: impl AsRef<[u8]>) -> Option<KeyValue> {
-        self.get(key, self.snapshot.revision().0)
+        self.get(key, self.key_view.revision().0)
     }
 
     pub(super) fn scan(&self, keys: &Interval, at: i64, order: Direction) -> Vec<KeyValue> {
@@ -173,7 +173,7 @@ impl World {
         let mut all = Vec::new();
         let projection = Projection::Records;
         let walk = Walk { order, projection, ahead: limit };
-        let reader = self.snapshot.reader();
+        let reader = self.key_view.reader();
         reader
             .scan(keys, Revision(at), walk, &mut |record| {
                 all.push(decode(record.bytes()));
@@ -184,13 +184,13 @@ impl World {
     }
 
     pub(super) fn count(&self, keys: &Interval, at: i64) -> u64 {
-        self.snapshot.reader().count(keys, Revision(at)).expect("no faults")
+        self.key_view.reader().count(keys, Revision(at)).expect("no faults")
     }
 
     /// Like [`count`](Self::count), but uses a counter that has seen the first `read` keys. Returns
     /// `None` if the reader offers no counter for this interval.
     pub(super) fn count_with_counter(&self, keys: &Interval, at: i64, read: usize) -> Option<u64> {
-        let reader = self.snapshot.reader();
+        let reader = self.key_view.reader();
         let mut counter = reader.counter(keys, Revision(at))?;
         for kv in self.scan_some(keys, at, Direction::Ascending, read) {
             counter.add_key(&kv.key);
@@ -200,8 +200,8 @@ impl World {
 
     /// Returns the events that a watcher starting at revision `from` receives, as text.
     pub(super) fn history(&self, from: i64) -> Vec<String> {
-        let to = self.snapshot.revision();
-        let changes = self.snapshot.changes(Revision(from), to, usize::MAX).expect("no faults");
+        let to = self.key_view.revision();
+        let changes = self.key_view.changes(Revision(from), to, usize::MAX).expect("no faults");
         changes.iter().flat_map(|changes| format_events(changes)).collect()
     }
 }

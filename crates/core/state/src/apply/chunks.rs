@@ -5,9 +5,10 @@
 //! have no effect on the resulting state, so members need not agree on them.
 //!
 //! Each chunk stores the entry's position as the applied position, followed by a *continuation*: a
-//! command that makes the remaining changes. After a crash, [`Machine::open`](crate::Machine::open)
-//! runs the continuation before anything reads the state. The entry is already committed, so this
-//! does not need the Raft log. Releases without chunking cannot parse such a position, and stop.
+//! command that makes the remaining changes. After a crash,
+//! [`ReplicatedState::open`](crate::ReplicatedState::open) runs the continuation before anything
+//! reads the state. The entry is already committed, so this does not need the Raft log. Releases
+//! without chunking cannot parse such a position, and stop.
 
 use backend::Fault;
 use bytes::{Buf, Bytes};

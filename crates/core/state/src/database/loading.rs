@@ -19,7 +19,7 @@ use core::{fmt, mem};
 
 use backend::{Backend, Fault, Records, Table};
 use bytes::Bytes;
-use mvcc::{Group, Heads, Overlay, RevisionKey, Snapshot, Stored};
+use mvcc::{Group, Heads, KeyView, Overlay, RevisionKey, Stored};
 use prost::Message;
 use proto::autopilotpb::Registry;
 use proto::limits::{LimitChange, LimitList, RECORD_KEY};
@@ -250,7 +250,7 @@ pub fn load_limits(file: &DatabaseFile<'_>, destination: &dyn Backend) -> Result
     let Some(list) = file.read_value(LIMITS, RECORD_KEY, LimitList::from_record)? else {
         return Ok(());
     };
-    let mut batch = Group::new(&Snapshot::open(destination.view())?, Heads::new());
+    let mut batch = Group::new(&KeyView::open(destination.view())?, Heads::new());
     let mut limits = Limits::default();
     let quotas = list.quotas.into_iter().map(LimitChange::SetQuota);
     for change in quotas.chain(list.users.into_iter().map(LimitChange::SetUserLimit)) {
@@ -291,7 +291,7 @@ pub fn set_members(
 ///
 /// Fails if the storage engine does.
 pub fn stored_revision(backend: &dyn Backend) -> Result<Revision, Fault> {
-    Ok(Snapshot::open(backend.view())?.revision())
+    Ok(KeyView::open(backend.view())?.revision())
 }
 
 /// Sets the timeline of a state that was just [loaded](load), unless `timeline` is unknown.
@@ -315,7 +315,7 @@ pub fn set_timeline(backend: &dyn Backend, timeline: &Timeline) -> Result<(), Fa
 ///
 /// Fails if the storage engine does.
 pub fn bump_revision(backend: &dyn Backend, amount: u64) -> Result<Option<Revision>, Fault> {
-    let snapshot = Snapshot::open(backend.view())?;
+    let snapshot = KeyView::open(backend.view())?;
     let new_revision = Revision(snapshot.revision().0.saturating_add_unsigned(amount));
     if new_revision > RevisionKey::MAIN_MAX {
         return Ok(None);
@@ -362,7 +362,7 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
             target,
             file,
             scratch,
-            batch: Group::new(&Snapshot::open(scratch.view())?, Heads::new()),
+            batch: Group::new(&KeyView::open(scratch.view())?, Heads::new()),
             batch_bytes: 0,
             versions: (file.bucket)(KEY)?,
             previous_key: RevisionKey::default(),
@@ -428,7 +428,7 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
         let scratch = self.scratch;
         let store = Arc::new(self.batch.store().clone());
         let new_batch =
-            || Group::new(&Snapshot::new(scratch.view(), Arc::clone(&store)), Heads::new());
+            || Group::new(&KeyView::new(scratch.view(), Arc::clone(&store)), Heads::new());
         scratch.write(mem::replace(&mut self.batch, new_batch()).finish().0)?;
         // Start the next batch again, because it needs a view that contains the batch just written.
         self.batch = new_batch();

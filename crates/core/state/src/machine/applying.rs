@@ -1,6 +1,6 @@
-//! The [`Machine`] itself: opens the stored state, applies committed entries in batches, and
-//! compacts history incrementally. Each batch is written atomically, and then published to readers
-//! as an immutable [`Published`] state. A [`Group`] collects the writes of one batch.
+//! The [`ReplicatedState`] itself: opens the stored state, applies committed entries in batches,
+//! and compacts history incrementally. Each batch is written atomically, and then published to
+//! readers as an immutable [`Published`] state. A [`Group`] collects the writes of one batch.
 //!
 //! In a mixed cluster, a member that cannot apply an entry as etcd does goes [out of
 //! service](crate::mixed::OutOfService).
@@ -13,7 +13,7 @@ use core::{fmt, mem};
 
 use backend::{Backend, Fault, View};
 use lease::{Lessor, RenewalOutcome};
-use mvcc::{Budget, Changes, Compaction, Group, Heads, LargeRevision, Snapshot};
+use mvcc::{Budget, Changes, Compaction, Group, Heads, KeyView, LargeRevision};
 use proto::etcdserverpb::AlarmType;
 use units::{Entry, Index, LeaseId, Revision, Time, injected_bug};
 
@@ -47,7 +47,7 @@ use crate::tables::{
 
 /// The replicated state machine, on top of a storage engine. It has a single owner. Readers use the
 /// immutable state that it has [published](Self::published).
-pub struct Machine {
+pub struct ReplicatedState {
     backend: Arc<dyn Backend>,
     config: Config,
     batch_bytes_max: usize,
@@ -81,7 +81,7 @@ pub struct AppliedBatch {
     /// The state after the batch. It has been written to the engine, but is not yet durable.
     pub published: Arc<Published>,
     /// The revision of a compaction in the batch, below which reads are refused. If it is set, call
-    /// [`Machine::compaction_step`] to remove the history.
+    /// [`ReplicatedState::compaction_step`] to remove the history.
     pub compacted: Option<Revision>,
     /// The compacted revision before the batch. It is set only if that earlier compaction has
     /// finished and the batch contains exactly one new compaction. Only then can
@@ -112,7 +112,7 @@ pub struct CompactionProgress {
     pub dropped: u64,
 }
 
-impl Machine {
+impl ReplicatedState {
     /// Opens the state stored in an engine. An empty engine yields the state before the first
     /// entry. If a crash interrupted a large entry, this writes its remaining changes.
     ///
@@ -148,9 +148,9 @@ impl Machine {
             mixed_version,
             out_of_service,
             floor: read_floor(&*view)?,
-            snapshot: Snapshot::open(view)?,
+            keys: KeyView::open(view)?,
         });
-        let compaction = Compaction::pending(published.snapshot.store());
+        let compaction = Compaction::pending(published.keys.store());
         let lease_writers = LeaseWriterCache::default();
         let heads = Heads::new();
         let mut machine = Self {
@@ -169,7 +169,7 @@ impl Machine {
         if !unfinished.is_empty() {
             let UnfinishedCommand { changes, continuation } =
                 UnfinishedCommand::decode(unfinished)?;
-            let batch = Group::resume(&machine.published.snapshot, changes);
+            let batch = Group::resume(&machine.published.keys, changes);
             machine.run_batch(Time::ZERO, batch, None, |cx| {
                 check_level(target_level(&continuation), config.level)?;
                 cx.finish_command(&continuation)?;
@@ -246,7 +246,7 @@ impl Machine {
 
     /// Like [`apply_group`](Self::apply_group), but lets leases be renewed while a large command is
     /// written in chunks. It calls `keep_alive` for each chunk, and passes it a function that works
-    /// like [`Machine::keep_alive`].
+    /// like [`ReplicatedState::keep_alive`].
     ///
     /// # Errors
     ///
@@ -269,7 +269,7 @@ impl Machine {
     ///
     /// Returns a [`Halt`] if the member must stop.
     pub fn leave_service(&mut self, now: Time, reason: String) -> Result<(), Halt> {
-        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
         let result = self.run_batch(now, batch, None, |cx| {
             cx.leave_service(reason);
             Ok(Some(BatchResults::default()))
@@ -287,7 +287,7 @@ impl Machine {
         if !self.published.is_undecided() {
             return Ok(());
         }
-        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
         self.run_batch(now, batch, None, |cx| {
             cx.bootstrap_as_mixed(version)?;
             Ok(Some(BatchResults::default()))
@@ -308,7 +308,7 @@ impl Machine {
     ) -> Result<AppliedBatch, Halt> {
         let applied = self.published.applied.index;
         let unapplied = &entries[entries.partition_point(|entry| entry.index <= applied)..];
-        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
         self.run_batch(now, batch, after_chunk, |cx| {
             (!unapplied.is_empty())
                 .then(|| cx.apply_entries(unapplied, is_awaited, on_incompatible))
@@ -354,7 +354,7 @@ impl Machine {
             self.backend.write(writes)?;
             self.published = Arc::new(Published {
                 // Take the view after the write, so that it contains the whole batch.
-                snapshot: Snapshot::new(self.backend.view(), Arc::new(store)),
+                keys: KeyView::new(self.backend.view(), Arc::new(store)),
                 applied,
                 conf_state,
                 members,
@@ -402,11 +402,11 @@ impl Machine {
     /// Fails if the storage engine does. The member must then stop.
     pub fn compaction_step(&mut self, budget: Budget) -> Result<Option<CompactionProgress>, Fault> {
         let pending = self.compaction.take();
-        let pending = pending.or_else(|| Compaction::pending(self.published.snapshot.store()));
+        let pending = pending.or_else(|| Compaction::pending(self.published.keys.store()));
         let Some(mut compaction) = pending else {
             return Ok(None);
         };
-        let mut batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
+        let mut batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
         let done = compaction.step(&mut batch, budget)?;
         let finished = done.then_some(compaction.to());
         self.compaction = (!done).then_some(compaction);
@@ -414,8 +414,8 @@ impl Machine {
         let (writes, store, heads) = batch.finish();
         self.backend.write(writes)?;
         self.heads = heads;
-        let snapshot = Snapshot::new(self.backend.view(), Arc::new(store));
-        self.published = Arc::new(Published { snapshot, ..Published::clone(&self.published) });
+        let keys = KeyView::new(self.backend.view(), Arc::new(store));
+        self.published = Arc::new(Published { keys, ..Published::clone(&self.published) });
         Ok(Some(CompactionProgress { published: self.published.clone(), finished, dropped }))
     }
 
@@ -449,7 +449,7 @@ impl Machine {
     /// term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
         let mut commands = self.due_lease_commands(now);
-        let keyspace = &self.published.snapshot;
+        let keyspace = &self.published.keys;
         let is_leader = self.is_primary();
         commands.extend(
             self.compactor
@@ -462,8 +462,8 @@ impl Machine {
 
 impl<'a> ApplyContext<'a> {
     /// Creates the context for a new batch from the published state.
-    fn new(machine: &'a mut Machine, batch: Group, now: Time) -> Self {
-        let Machine {
+    fn new(machine: &'a mut ReplicatedState, batch: Group, now: Time) -> Self {
+        let ReplicatedState {
             backend,
             config,
             batch_bytes_max,
@@ -521,8 +521,10 @@ fn read_common_version(view: &dyn View) -> Result<Option<CommonVersion>, Fault> 
     common.map(Some).ok_or_else(|| damaged(CLUSTER, "the version cannot be read"))
 }
 
-impl fmt::Debug for Machine {
+impl fmt::Debug for ReplicatedState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Machine").field("published", &self.published).finish_non_exhaustive()
+        f.debug_struct("ReplicatedState")
+            .field("published", &self.published)
+            .finish_non_exhaustive()
     }
 }

@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 };
 use units::{LeaseId, Time};
 
-use super::applying::Machine;
+use super::applying::ReplicatedState;
 use crate::Command;
 use crate::level::{ETCDD_ONLY_ID, Level};
 
@@ -26,7 +26,7 @@ pub struct TimeToLive {
     pub keys: Vec<Bytes>,
 }
 
-impl Machine {
+impl ReplicatedState {
     /// Starts tracking lease deadlines. Call this when this member has become the leader, and has
     /// applied the first entry of its term.
     pub fn promote(&mut self, now: Time) {

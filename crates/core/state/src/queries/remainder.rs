@@ -2,14 +2,14 @@
 //!
 //! A gRPC message starts with its length, so the size of the whole response must be known before it
 //! is sent. Only the first fragment is read into memory at once. The remainder is measured from the
-//! key index, and read later. Both passes use the same snapshot of the keyspace.
+//! key index, and read later. Both passes use the same view of the keyspace.
 
 use alloc::boxed::Box;
 use core::ops::Range;
 
 use backend::Fault;
 use bytes::Bytes;
-use mvcc::{Interval, Reader, Snapshot};
+use mvcc::{Interval, KeyView, Reader};
 use prost::Message;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -32,7 +32,7 @@ pub type JoinParallel = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
 /// The unread remainder of a range response. It holds a view of the engine.
 pub struct RangeRemainder {
-    snapshot: Snapshot,
+    key_view: KeyView,
     /// The request for the remaining records, at a resolved revision.
     request: RangeRequest,
     /// The response fields that are encoded after the records.
@@ -59,7 +59,7 @@ impl RangeRemainder {
         bytes_max: usize,
         join_parallel: JoinParallel,
     ) -> Result<Result<RangeFragment, Refusal>, Fault> {
-        let reader = published.snapshot.reader();
+        let reader = published.keys.reader();
         let first = match split_key(&reader, request) {
             Some(split_key) => read_halves(&reader, request, split_key, bytes_max, join_parallel)?,
             None => range_first_fragment(&reader, request, bytes_max)?,
@@ -71,9 +71,9 @@ impl RangeRemainder {
         let (records, bytes, more) =
             RangeQuery::new(&request).measure(&reader, Revision(request.revision))?;
         let trailer = RangeResponse { more, count, ..RangeResponse::default() };
-        let snapshot = published.snapshot.clone();
+        let key_view = published.keys.clone();
         let bytes = bytes + trailer.encoded_len();
-        let rest = Box::new(Self { snapshot, request, trailer, records, bytes });
+        let rest = Box::new(Self { key_view, request, trailer, records, bytes });
         Ok(Ok((RangeResponse { header, kvs, ..RangeResponse::default() }, Some(rest))))
     }
 
@@ -94,7 +94,7 @@ impl RangeRemainder {
         if budget.keys.is_none() && request.sort_target == i32::from(SortTarget::Key) {
             return Ok(Self::start(published, request, budget.bytes, join_parallel)?.map(Some));
         }
-        let result = range_in_budget(&published.snapshot.reader(), request, budget)?;
+        let result = range_in_budget(&published.keys.reader(), request, budget)?;
         Ok(result.map(|result| result.map(|response| (response, None))))
     }
 
@@ -117,7 +117,7 @@ impl RangeRemainder {
     /// Fails if the storage engine does, or if the records do not have the lengths that were
     /// measured from the key index.
     pub fn read(self, bytes_max: usize) -> Result<RangeFragment, Fault> {
-        let reader = self.snapshot.reader();
+        let reader = self.key_view.reader();
         let revision = Revision(self.request.revision);
         let RangePage { kvs, rest, .. } =
             RangeQuery::new(&self.request).read_in_key_order(&reader, revision, bytes_max)?;

@@ -1,7 +1,7 @@
 //! Which writes a member may propose.
 
 use super::world::{VERSION, World, delete, put};
-use crate::admission::{AvailableSpace, ProposedWrite, WriteRejection, admit};
+use crate::admission::{AvailableSpace, ProposedWrite, WriteRejection, check_write};
 use crate::mixed::ClusterTransition;
 use crate::mixed::Forbidden;
 use crate::{Command, Level, MemberChange, StorageQuota, cost, downgrade_to};
@@ -10,7 +10,7 @@ const FULL: AvailableSpace =
     AvailableSpace { quota: Some(StorageQuota { bytes_max: Some(1) }), is_disk_low: true };
 
 fn check(world: &World, command: &Command, space: AvailableSpace) -> Result<(), WriteRejection> {
-    admit(world.published(), ProposedWrite::Command(command, space))
+    check_write(world.published(), ProposedWrite::Command(command, space))
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn a_full_member_admits_deletions_and_membership_changes() {
     let command = Command { delete_range: Some(delete("a", "")), ..Command::default() };
     assert_eq!(check(&world, &command, FULL), Ok(()));
     let removal = MemberChange::Remove { id: units::NodeId(1) };
-    assert_eq!(admit(world.published(), ProposedWrite::MemberChange(&removal)), Ok(()));
+    assert_eq!(check_write(world.published(), ProposedWrite::MemberChange(&removal)), Ok(()));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::world::{CONFIG, World, delete, op, put, range, txn_of};
 use crate::database::{
     BucketRecords, DatabaseFile, DumpItem, KEY, compare, dump, load, set_members,
 };
-use crate::{Budget, Machine, Members, read};
+use crate::{Budget, Members, ReplicatedState, read};
 
 pub(super) type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
 
@@ -59,7 +59,10 @@ pub(super) fn loaded(buckets: &Buckets) -> Result<World, Fault> {
     let into = engine();
     load(&file(buckets), &engine(), &into)?;
     set_members(&into, &Members::default(), units::Position::default())?;
-    Ok(World { machine: Machine::open(Arc::new(into), CONFIG).expect("no faults"), ..World::new() })
+    Ok(World {
+        machine: ReplicatedState::open(Arc::new(into), CONFIG).expect("no faults"),
+        ..World::new()
+    })
 }
 
 /// Applies random writes and compactions. Compactions advance only a step at a time, so the history
@@ -72,7 +75,7 @@ fn write_random_history(world: &mut World, seed: u64) {
             0 | 1 => _ = world.txn(txn_of([op(delete(&key, &other))])).expect("it is valid"),
             2 => {
                 let to = world.revision() - random.i64(0..3);
-                if to > world.published().snapshot.compacted().0 {
+                if to > world.published().keys.compacted().0 {
                     world.compact(to).expect("the revision exists");
                 }
             }
@@ -90,7 +93,7 @@ fn write_random_history(world: &mut World, seed: u64) {
 }
 
 pub(super) fn assert_equal(one: &World, other: &World) {
-    let oldest = one.published().snapshot.compacted().0.max(1);
+    let oldest = one.published().keys.compacted().0.max(1);
     for revision in oldest - 1..=one.revision() + 1 {
         let request = RangeRequest { revision, ..range("k", "l") };
         assert_eq!(one.range(&request), other.range(&request));
@@ -167,7 +170,7 @@ fn a_long_key_is_loaded() {
     world.put(&long, "2");
     let copy = loaded(&dumped(&world)).expect("the file is valid");
     for (revision, value) in [(2, "1"), (3, "2")] {
-        let found = copy.published().snapshot.reader().get(long.as_bytes(), Revision(revision));
+        let found = copy.published().keys.reader().get(long.as_bytes(), Revision(revision));
         assert_eq!(found.expect("no faults").expect("the key exists").value(), value);
     }
 }

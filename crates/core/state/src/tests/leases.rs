@@ -179,7 +179,7 @@ fn a_renewal_first_clears_the_checkpoint() {
     world.machine.promote(at(0));
     let renew = |world: &mut World| world.machine.keep_alive(at(1), LeaseId(1));
     assert_eq!(renew(&mut world), RenewalOutcome::NeedsCheckpoint);
-    world.run(crate::Machine::clear_checkpoint(LeaseId(1))).expect("it is noted");
+    world.run(crate::ReplicatedState::clear_checkpoint(LeaseId(1))).expect("it is noted");
     assert_eq!(renew(&mut world), RenewalOutcome::Renewed { ttl_s: 60 });
 }
 

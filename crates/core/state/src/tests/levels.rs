@@ -10,7 +10,8 @@ use units::EntryKind;
 
 use super::world::{CONFIG, VERSION, World};
 use crate::{
-    Command, CommonVersion, Config, Halt, Level, Machine, Outcome, Refusal, Version, decode, encode,
+    Command, CommonVersion, Config, Halt, Level, Outcome, Refusal, ReplicatedState, Version,
+    decode, encode,
 };
 
 fn set_level(level: u16) -> Command {
@@ -52,7 +53,7 @@ fn a_release_that_is_too_old_halts_with_the_reason() {
     disk.crash(usize::MAX);
     drop(machine);
     let backend = MemBackend::open(&disk).expect("the disk is not in use");
-    let opened = Machine::open(Arc::new(backend), older).map(|_| ());
+    let opened = ReplicatedState::open(Arc::new(backend), older).map(|_| ());
     assert_eq!(opened, Err(Halt::TooOld { level: Level(1), known: Level(0) }));
 }
 

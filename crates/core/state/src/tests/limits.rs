@@ -19,7 +19,7 @@ use super::world::{CONFIG, VERSION, World, bytes, delete, op, put, range, txn_of
 use crate::database::{LIMITS, META, STORAGE_VERSION, compare, needed_level};
 use crate::mixed::ClusterTransition;
 use crate::mixed::Forbidden;
-use crate::{Command, Config, Level, Machine, Outcome, OwnCommand, Refusal, StateExport};
+use crate::{Command, Config, Level, Outcome, OwnCommand, Refusal, ReplicatedState, StateExport};
 
 /// Nested prefixes, and siblings that sort between a prefix and its keys.
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
@@ -108,8 +108,7 @@ fn the_proposers_count_is_updated_with_later_changes() {
         }
         let published = world.published();
         let requested = PrefixQuota::new("a", None, Some(9));
-        let mut quota =
-            published.limits().counted(&published.snapshot.reader(), &requested).unwrap();
+        let mut quota = published.limits().counted(&published.keys.reader(), &requested).unwrap();
         assert_eq!((quota.keys, quota.bytes), (2, 14));
         quota.bytes += 100;
         for key in changed.iter().chain(&["a1", "b"]) {
@@ -192,7 +191,7 @@ fn a_dump_includes_limits_and_their_level_only_if_any_are_set() {
     assert!(buckets[META].contains(&(Bytes::from_static(STORAGE_VERSION), bytes("3.6.0+8"))));
     let copy = loaded(&buckets).unwrap();
     assert_eq!(copy.published().limits().list(), world.published().limits().list());
-    assert_eq!(needed_level(&**copy.published().snapshot.view()), Ok(Level::LIMITS));
+    assert_eq!(needed_level(&**copy.published().keys.view()), Ok(Level::LIMITS));
     compare(copy.published(), &file(&buckets)).unwrap();
     buckets.get_mut(LIMITS).unwrap()[0].1.truncate(3);
     assert!(loaded(&buckets).is_err());
@@ -249,7 +248,7 @@ fn via_snapshot(world: World) -> World {
     let backend = MemBackend::open(&disk).unwrap();
     backend.replace(&mut StateExport::new(world.published())).unwrap();
     backend.sync().unwrap();
-    World { disk, machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), ..world }
+    World { disk, machine: ReplicatedState::open(Arc::new(backend), CONFIG).unwrap(), ..world }
 }
 
 /// Makes one random change, or replaces the state machine with one that must have the same limits.

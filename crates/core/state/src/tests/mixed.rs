@@ -22,7 +22,7 @@ use super::users::{auth_setup_commands, with_user};
 use super::world::{CONFIG, World};
 use crate::mixed::seed;
 use crate::{
-    AppliedBatch, Command, CommonVersion, Halt, Level, Machine, Outcome, Refusal, Version,
+    AppliedBatch, Command, CommonVersion, Halt, Level, Outcome, Refusal, ReplicatedState, Version,
 };
 
 /// Returns a new member of an etcd `3.minor` cluster, before its first entry.
@@ -30,7 +30,11 @@ fn seeded(minor: u16) -> World {
     let disk = MemDisk::new();
     let backend = MemBackend::open(&disk).unwrap();
     seed(&backend, Version::etcd(minor)).unwrap();
-    World { machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), disk, ..World::new() }
+    World {
+        machine: ReplicatedState::open(Arc::new(backend), CONFIG).unwrap(),
+        disk,
+        ..World::new()
+    }
 }
 
 /// Returns a member of an etcd `3.minor` cluster that has applied the cluster version.

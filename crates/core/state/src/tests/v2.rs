@@ -15,7 +15,7 @@ use super::users::with_auth;
 use super::world::{CONFIG, World, bytes, op, txn_of};
 use crate::tests::world::v2_command;
 use crate::v2::{self, Code, Event, Method, Path, Rejection, Request, Scope};
-use crate::{Command, Config, Level, Machine, Refusal, StateExport, check, describe, read};
+use crate::{Command, Config, Level, Refusal, ReplicatedState, StateExport, check, describe, read};
 
 pub(super) fn set(key: &str, value: &str) -> Request {
     let mut request = Request::new(Method::Put, &Path::key(key.as_bytes()));
@@ -43,8 +43,8 @@ fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
     *response
 }
 
-fn records(machine: &Machine) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let view = machine.published().snapshot.view();
+fn records(machine: &ReplicatedState) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let view = machine.published().keys.view();
     let mut all = Vec::new();
     let read = crate::tables::for_each_record(&**view, v2store::TABLE, &mut |key, value| {
         all.push((key.to_vec(), value.to_vec()));
@@ -154,7 +154,7 @@ fn snapshots_and_their_files_contain_the_store() {
 
     let backend = MemBackend::open(&MemDisk::new()).expect("the disk is new");
     backend.replace(&mut StateExport::new(world.published())).expect("no faults");
-    let installed = Machine::open(Arc::new(backend), CONFIG).expect("no faults");
+    let installed = ReplicatedState::open(Arc::new(backend), CONFIG).expect("no faults");
     let mut buckets = dumped(&world);
     let restored = loaded(&buckets).expect("it is valid").machine;
     for machine in [installed, restored] {

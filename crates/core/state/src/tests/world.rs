@@ -19,8 +19,8 @@ use proto::spliced;
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 
 use crate::{
-    AppliedBatch, Command, CommonVersion, Config, Level, Machine, Member, MemberChange, Outcome,
-    Published, Refusal, Version, read,
+    AppliedBatch, Command, CommonVersion, Config, Level, Member, MemberChange, Outcome, Published,
+    Refusal, ReplicatedState, Version, read,
 };
 
 pub(super) const VERSION: Version = Version { major: 3, minor: 7, patch: 0 };
@@ -43,7 +43,7 @@ pub(super) const CONFIG: Config = Config {
 /// A single state machine under test, with its simulated disk, log and clock.
 pub(super) struct World {
     pub(super) disk: MemDisk,
-    pub(super) machine: Machine,
+    pub(super) machine: ReplicatedState,
     /// All entries appended so far.
     pub(super) log: Vec<Entry>,
     pub(super) config: Config,
@@ -79,7 +79,7 @@ impl World {
     }
 
     pub(super) fn revision(&self) -> i64 {
-        self.published().snapshot.revision().0
+        self.published().keys.revision().0
     }
 
     pub(super) fn entry(&mut self, kind: EntryKind, data: Vec<u8>) -> Entry {
@@ -220,9 +220,9 @@ impl World {
     }
 }
 
-fn open(disk: &MemDisk, config: Config) -> Machine {
+fn open(disk: &MemDisk, config: Config) -> ReplicatedState {
     let backend: Arc<dyn Backend> = Arc::new(MemBackend::open(disk).expect("the disk is not used"));
-    Machine::open(backend, config).expect("no faults")
+    ReplicatedState::open(backend, config).expect("no faults")
 }
 
 /// Decodes the response as a client does.

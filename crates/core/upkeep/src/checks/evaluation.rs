@@ -41,11 +41,11 @@ pub(super) struct LeaderPosition {
 
 impl LeaderPosition {
     pub(super) fn of(facts: &UpkeepFacts) -> Self {
-        let snapshot = &facts.state.snapshot;
+        let keys = &facts.state.keys;
         let replacements = facts.replacements;
         Self {
-            revision: snapshot.revision().0,
-            compacted: snapshot.compacted().0,
+            revision: keys.revision().0,
+            compacted: keys.compacted().0,
             replacements,
             applied: facts.state.applied.index,
             writes_blocked: facts.state.alarms.any(AlarmType::Corrupt),

@@ -167,7 +167,7 @@ impl PeerComparisons {
                 Ok(ReadingState(io.run(Task::ReportState)))
             }
             ReadingState(task) => io.result(*task)?.map(|_| {
-                let before = (facts.state.applied.index, facts.state.snapshot.revision().0);
+                let before = (facts.state.applied.index, facts.state.keys.revision().0);
                 if self.verified_index == Some(before.0) {
                     return self.end_round(io.now);
                 }
@@ -334,15 +334,15 @@ impl ComparisonRound {
 
     /// Flags the peers that are ahead of this member, and drops the hashes that cannot be compared.
     fn compare_revisions(&mut self, facts: &UpkeepFacts) {
-        let snapshot = &facts.state.snapshot;
+        let keys = &facts.state.keys;
         self.has_keys &= facts.has_keys;
         self.hashes.retain(|(id, report)| {
-            if report.newest > snapshot.revision().0 {
+            if report.newest > keys.revision().0 {
                 self.symptoms.insert(*id, Symptom::Mismatch);
                 return false;
             }
             // Before the first compaction, the compacted revision is -1 or 0.
-            report.compacted.max(0) == snapshot.compacted().0.max(0)
+            report.compacted.max(0) == keys.compacted().0.max(0)
         });
     }
 

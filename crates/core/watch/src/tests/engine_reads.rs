@@ -7,7 +7,7 @@ use alloc::{format, vec};
 
 use backend::{Backend, MemBackend, MemDisk};
 use mvcc::EventKind::{Delete, Put};
-use mvcc::{Changes, Group, Heads, Interval, Snapshot};
+use mvcc::{Changes, Group, Heads, Interval, KeyView};
 use units::{LeaseId, Revision, Time};
 
 use super::{STREAM, World, create, event, format_response};
@@ -15,9 +15,9 @@ use crate::{Body, Create, Effect, Event, Filters, PendingResponse, StreamItem};
 
 /// Puts `a` in revision 2. Revision 3 puts `b` to `f` with 1 MiB each, which is too large for
 /// memory, and deletes `a`. Revision 4 puts `c`.
-fn keyspace(compacted: i64) -> Snapshot {
+fn keyspace(compacted: i64) -> KeyView {
     let engine = MemBackend::open(&MemDisk::new()).unwrap();
-    let mut group = Group::new(&Snapshot::open(engine.view()).unwrap(), Heads::new());
+    let mut group = Group::new(&KeyView::open(engine.view()).unwrap(), Heads::new());
     for (keys, value_bytes) in [("a", 1), ("bcdef", 1 << 20), ("c", 1)] {
         for key in keys.bytes() {
             group.put(&vec![key].into(), &vec![0; value_bytes], LeaseId::NONE).unwrap();
@@ -29,13 +29,13 @@ fn keyspace(compacted: i64) -> Snapshot {
     }
     group.compact(Revision(compacted)).unwrap();
     engine.write(group.finish().0).unwrap();
-    Snapshot::open(engine.view()).unwrap()
+    KeyView::open(engine.view()).unwrap()
 }
 
-/// Lets new watchers catch up from `snapshot`. Returns their responses after the creation.
-fn catch_up_from(snapshot: &Snapshot, watchers: Vec<Create>) -> Vec<PendingResponse> {
+/// Lets new watchers catch up from `key_view`. Returns their responses after the creation.
+fn catch_up_from(key_view: &KeyView, watchers: Vec<Create>) -> Vec<PendingResponse> {
     let mut world = World::new();
-    world.handle(Event::Restored { revision: snapshot.revision(), compacted: Revision(-1) });
+    world.handle(Event::Restored { revision: key_view.revision(), compacted: Revision(-1) });
     watchers.into_iter().for_each(|watcher| world.create(watcher));
     let mut responses = Vec::new();
     while world.hub.catch_up() {
@@ -43,7 +43,7 @@ fn catch_up_from(snapshot: &Snapshot, watchers: Vec<Create>) -> Vec<PendingRespo
             let event = match effect {
                 Effect::Read(request) => Event::ReadDone {
                     token: request.token,
-                    outcome: request.read(snapshot).unwrap(),
+                    outcome: request.read(key_view).unwrap(),
                 },
                 Effect::Deliver { item, .. } => {
                     let cost = item.cost();
@@ -60,9 +60,9 @@ fn catch_up_from(snapshot: &Snapshot, watchers: Vec<Create>) -> Vec<PendingRespo
 }
 
 /// Formats each response with its events loaded, and marks those whose events were stored.
-fn load_all(responses: &[PendingResponse], snapshot: &Snapshot) -> Vec<String> {
+fn load_all(responses: &[PendingResponse], key_view: &KeyView) -> Vec<String> {
     let load = |pending: &PendingResponse| {
-        let response = pending.load(snapshot).unwrap().expect("the events are not compacted");
+        let response = pending.load(key_view).unwrap().expect("the events are not compacted");
         assert_eq!(StreamItem::Response(pending.clone()).events(), response.events());
         let mark = if pending.stored.is_some() { "stored: " } else { "" };
         format!("{mark}{}", format_response(&response))
@@ -93,10 +93,10 @@ fn a_revision_that_is_too_large_is_delivered_by_reference_to_each_of_its_watcher
 
 #[test]
 fn a_read_keeps_only_the_watched_keys_and_discovers_a_compaction() {
-    let snapshot = keyspace(3);
-    let responses = catch_up_from(&snapshot, vec![create("a", "", 2), create("a", "c", 3)]);
+    let key_view = keyspace(3);
+    let responses = catch_up_from(&key_view, vec![create("a", "", 2), create("a", "c", 3)]);
     let expected = ["0 compacted 3 (0)", "1 put b@3 delete a@3 (4)"];
-    assert_eq!(load_all(&responses, &snapshot), expected);
+    assert_eq!(load_all(&responses, &key_view), expected);
 }
 
 #[test]

@@ -137,7 +137,7 @@ impl Diversion {
     }
 
     /// Returns whether this caller's calls may currently be diverted. If so, each call must pass
-    /// [`admit`](Self::admit).
+    /// [`serve_or_divert`](Self::serve_or_divert).
     #[inline]
     pub(crate) fn applies_to(&self, caller: &Caller) -> bool {
         caller.failover != Failover::Unknown && self.is_active.load(Ordering::Relaxed)
@@ -148,7 +148,7 @@ impl Diversion {
     /// If the member is too unhealthy to serve the request, the call is diverted, unless its
     /// retries show that the client has no other endpoint. In that case the call is admitted. On a
     /// partitioned member, it first waits up to `request_timeout` for the partition to end.
-    pub(crate) async fn admit(
+    pub(crate) async fn serve_or_divert(
         &self,
         method: Method,
         caller: &Caller,

@@ -14,7 +14,7 @@ use crate::error;
 
 /// Rejects a call if the member is unavailable for it, or if its `client-api-version` header is not
 /// valid UTF-8.
-pub(crate) fn admit(
+pub(crate) fn check_availability(
     method: Method,
     headers: &HeaderMap,
     unavailable_reason: Option<UnavailableReason>,

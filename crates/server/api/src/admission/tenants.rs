@@ -48,7 +48,12 @@ struct UserCounts {
 
 impl TenantLimiter {
     /// Admits a call, unless the user would exceed `per_second` calls per second.
-    pub(crate) fn admit(&self, user: &str, per_second: u64, now: Instant) -> Result<(), Status> {
+    pub(crate) fn check_rate(
+        &self,
+        user: &str,
+        per_second: u64,
+        now: Instant,
+    ) -> Result<(), Status> {
         let cost = BURST.checked_div(u32::try_from(per_second).unwrap_or(u32::MAX));
         let is_admitted = self.with_counts(user, |counts| {
             let from = counts.busy_until.map_or(now, |until| until.max(now));
@@ -179,7 +184,7 @@ mod tests {
         let start = Instant::now();
         let admitted = |user, per_second, ms| {
             let now = start + Duration::from_millis(ms);
-            (0..100).filter(|_| tenants.admit(user, per_second, now).is_ok()).count()
+            (0..100).filter(|_| tenants.check_rate(user, per_second, now).is_ok()).count()
         };
         assert_eq!(admitted("ann", 10, 0), 10);
         assert_eq!(admitted("bob", 10, 0), 10);

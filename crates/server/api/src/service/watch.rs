@@ -181,7 +181,7 @@ struct WatchSession {
     permissions: WatcherPermissions,
     /// Wakes an idle stream after users or roles have changed.
     auth_changes: PollOnWake<BoxStream<'static, ()>>,
-    /// The task that maintains the retained snapshot of the response that is being sent.
+    /// The task that maintains the retained view of the response that is being sent.
     retention: Option<JoinSet<()>>,
     /// Whether the client has requested a watcher yet. The first request is exempt from the user's
     /// rate limit, because opening the stream was already counted against that limit.
@@ -293,7 +293,7 @@ impl WatchSession {
     /// before their state is published, and that state may also revoke a permission.
     async fn check_permissions_at(&mut self, revision: Revision) -> Result<(), Status> {
         let is_checkable =
-            |state: &Published| !state.auth.is_enabled() || state.snapshot.revision() >= revision;
+            |state: &Published| !state.auth.is_enabled() || state.keys.revision() >= revision;
         let is_current =
             |state: &Published| is_checkable(state) && !self.permissions.needs_check(&state.auth);
         if self.shared.keyspace.peek(is_current) {

@@ -242,7 +242,7 @@ impl ApiContext {
     /// Counts a call against the user's rate limit, and rejects it if the limit is reached.
     pub(crate) fn check_rate(&self, user: &str) -> Result<(), Status> {
         let limit = self.keyspace.peek(|state| state.limits().user(user)?.requests_per_second);
-        limit.map_or(Ok(()), |per_second| self.tenants.admit(user, per_second, Instant::now()))
+        limit.map_or(Ok(()), |per_second| self.tenants.check_rate(user, per_second, Instant::now()))
     }
 
     /// Counts a new watcher against the user's watcher limit, and rejects it if the limit is

@@ -16,7 +16,7 @@ use std::{fs, io};
 use backend::Backend;
 use raftlog::{Identity, Opened};
 use state::database::{self, CLUSTER, CLUSTER_VERSION, CONSISTENT_INDEX, KEY, META};
-use state::{Machine, Member, MemberChange, Members, Published};
+use state::{Member, MemberChange, Members, Published, ReplicatedState};
 use units::{Entry, Index, NodeId, Position, Time};
 
 use super::database::{BoltDatabase, etcd_version, write};
@@ -115,7 +115,7 @@ impl EtcdFiles {
 pub(crate) struct EtcdImport {
     opened_log: Opened,
     backend: Arc<dyn Backend>,
-    machine: Machine,
+    machine: ReplicatedState,
     /// etcd's consistent index: the last entry whose effect is in the database.
     consistent_index: Index,
     /// Tracks the v2 store as the entries are translated.
@@ -190,7 +190,7 @@ impl EtcdImport {
     }
 
     /// Applies all entries, committed or not. Returns the state, and the member and cluster IDs.
-    pub(crate) fn replay_log(mut self) -> Result<(Machine, Identity), Error> {
+    pub(crate) fn replay_log(mut self) -> Result<(ReplicatedState, Identity), Error> {
         self.apply_up_to(self.opened_log.last.index)?;
         Ok((self.machine, self.opened_log.identity))
     }

@@ -21,7 +21,7 @@ use std::path::Path;
 use raftlog::Marker;
 use state::database::MixedClusterState;
 use state::mixed::V2Content;
-use state::{Machine, Published, Version};
+use state::{Published, ReplicatedState, Version};
 use units::{EntryKind, Index, Time};
 
 use super::database::{NEWEST_VERSION, etcd_version};
@@ -197,7 +197,7 @@ impl MixedImport<'_> {
 
     /// Applies only the membership changes and member attributes among the entries up to the
     /// consistent index.
-    fn replay_membership(&self, machine: &mut Machine) -> Result<(), Error> {
+    fn replay_membership(&self, machine: &mut ReplicatedState) -> Result<(), Error> {
         let EtcdFiles { opened_log, consistent_index, membership_position, log, .. } = &self.files;
         log::for_each_entry(opened_log, opened_log.marker.position.index, &mut |entry| {
             if entry.index <= *consistent_index {
@@ -219,7 +219,7 @@ impl MixedImport<'_> {
     }
 
     /// Applies the committed entries that are not in the database yet.
-    fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
+    fn apply_committed(&self, machine: &mut ReplicatedState) -> Result<(), Error> {
         let EtcdFiles { opened_log, consistent_index, log, .. } = &self.files;
         log::for_each_entry(opened_log, *consistent_index, &mut |entry| {
             if entry.index <= opened_log.hard_state.commit {

@@ -16,7 +16,7 @@ use lifecycle::fencing::TimelineRecord;
 use lifecycle::source_cluster::SourceCluster;
 use raftlog::Identity;
 use recovery::ForkCause;
-use state::{CommonVersion, Level, Machine, Member, Members, database};
+use state::{CommonVersion, Level, Member, Members, ReplicatedState, database};
 use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Term, Time};
 use urls::{Url, Urls, ids};
 
@@ -326,7 +326,7 @@ pub(super) fn bootstrap_state(
     file: &BoltDatabase,
     members: &Members,
     bump: Option<u64>,
-) -> Result<Machine, Error> {
+) -> Result<ReplicatedState, Error> {
     // As in etcd, the log continues as if one entry had added each member. The index is at least 1,
     // because 0 means an empty engine.
     let applied = Position { term: FIRST_TERM, index: Index(members.current.len().max(1) as u64) };
@@ -367,7 +367,7 @@ fn safe_revision(
 /// Applies an entry that raises the command level, so that releases without that level reject the
 /// member's data.
 fn apply_command_level(
-    machine: &mut Machine,
+    machine: &mut ReplicatedState,
     level: Level,
     Position { term, index }: Position,
 ) -> Result<(), Error> {

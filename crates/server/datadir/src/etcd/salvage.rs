@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use consensus::Start;
-use state::Machine;
+use state::ReplicatedState;
 use units::{Entry, Index, Time};
 
 use super::is_used_by_etcd;
@@ -132,7 +132,7 @@ impl DamagedCopy<'_> {
 
     /// Applies the log entries after the machine's applied index. Returns a description of the
     /// log's damage, if any.
-    fn replay(&self, machine: &mut Machine) -> Result<Option<String>, Error> {
+    fn replay(&self, machine: &mut ReplicatedState) -> Result<Option<String>, Error> {
         let log = &self.original.stores.log;
         let site = log_site(&self.log);
         let marker = machine::marker(machine.published());

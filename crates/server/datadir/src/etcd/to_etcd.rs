@@ -12,7 +12,7 @@ use backend::Backend;
 use prost::Message;
 use proto::raftpb::{ConfChange, ConfChangeType};
 use raftlog::Opened;
-use state::{Level, Machine, Published};
+use state::{Level, Published, ReplicatedState};
 use units::{Entry, EntryKind, Index, Time};
 
 use super::to_etcd_swap::ToEtcdSwap;
@@ -260,7 +260,11 @@ fn apply_committed(
     Ok(Arc::clone(machine.published()))
 }
 
-fn apply_up_to(opened_log: &Opened, machine: &mut Machine, last: Index) -> Result<(), Error> {
+fn apply_up_to(
+    opened_log: &Opened,
+    machine: &mut ReplicatedState,
+    last: Index,
+) -> Result<(), Error> {
     let mut should_apply = true;
     log::for_each_chunk(opened_log, machine.published().applied.index, &mut |mut chunk| {
         chunk.retain(|entry| {

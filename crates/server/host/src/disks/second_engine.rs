@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hosting::{ChunkReader, Clock, SnapshotDecoder};
 use node::Marker;
 use parking_lot::Mutex;
-use state::{Machine, StateExport, TABLES};
+use state::{ReplicatedState, StateExport, TABLES};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, spawn_blocking};
 use tracing::info;
@@ -75,7 +75,7 @@ impl fmt::Debug for Scratch {
 pub(crate) struct SecondEngine {
     expected: Mutex<Option<ExpectedCopy>>,
     /// A state machine that is opened on the received copy. Locked while a thread writes to it.
-    copy: Arc<tokio::sync::Mutex<Option<Machine>>>,
+    copy: Arc<tokio::sync::Mutex<Option<ReplicatedState>>>,
 }
 
 /// The copy that this member has requested.
@@ -118,7 +118,7 @@ impl SecondEngine {
             }
             stored?;
             drop(content);
-            let machine = copy.insert(Machine::open(engine, config)?);
+            let machine = copy.insert(ReplicatedState::open(engine, config)?);
             Ok(TaskOutput::Copy(ReceivedCopy::of(machine.published())?))
         });
         async move {
@@ -222,10 +222,10 @@ impl SecondEngine {
 
 fn replay<'a>(
     now: Time,
-    copy: &'a mut Option<Machine>,
+    copy: &'a mut Option<ReplicatedState>,
     stores: &SharedStores,
     target: &Marker,
-) -> Result<&'a Machine, TaskError> {
+) -> Result<&'a ReplicatedState, TaskError> {
     let copy = copy.as_mut().ok_or(Error::Stopped)?;
     stores
         .with(|open| machine_etcd::replay(now, copy, &*open.reader, target))
@@ -280,7 +280,7 @@ mod tests {
         let scratch = Scratch { directory: directory.path().join("copy"), open };
         let engine = Arc::new(SecondEngine::default());
         let config = config(NodeId(1), "".into());
-        let empty = Machine::open((scratch.open)(directory.path())?, config.state)?;
+        let empty = ReplicatedState::open((scratch.open)(directory.path())?, config.state)?;
         let mut content =
             hosting::SnapshotEncoder::new(Box::new(StateExport::new(empty.published())));
         let pace = Arc::new(Pace::new(0));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use backend::{Backend, Fault, ImageWriter, Records, Stats};
 use parking_lot::{Mutex, RwLock};
 use raftlog::LogReader;
-use state::{Halt, Machine, TABLES};
+use state::{Halt, ReplicatedState, TABLES};
 
 use super::pace::Pace;
 
@@ -64,8 +64,8 @@ impl SharedStores {
     }
 
     /// Opens a state machine on the engine's contents.
-    pub(crate) fn open_machine(&self, config: state::Config) -> Result<Machine, Halt> {
-        self.with_engine(|backend| Machine::open(Arc::clone(backend), config))
+    pub(crate) fn open_machine(&self, config: state::Config) -> Result<ReplicatedState, Halt> {
+        self.with_engine(|backend| ReplicatedState::open(Arc::clone(backend), config))
     }
 
     /// Durably replaces the engine's contents with `records`.

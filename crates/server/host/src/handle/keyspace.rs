@@ -129,12 +129,12 @@ impl Keyspace {
     ///
     /// Returns an error if the request is refused, or if its outcome is unknown.
     #[inline]
-    pub fn execute(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
+    pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let priority = self.proposal_priority(&command);
         self.member.requests.propose(command, priority, AllowedLeader::AnyLeader)
     }
 
-    /// Like [`execute`](Self::execute), but for a client's command. It also rejects a command that
+    /// Like [`propose`](Self::propose), but for a client's command. It also rejects a command that
     /// would exceed the backend quota, and its error says why a command was rejected.
     #[inline]
     pub fn write(

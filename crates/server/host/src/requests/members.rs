@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lifecycle::changes::ReconfigRules;
-use state::admission::{ProposedWrite, admit};
+use state::admission::{ProposedWrite, check_write};
 use state::{Level, Member, MemberChange, Members, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
@@ -48,7 +48,7 @@ impl MembershipChanges {
     /// Proposes a membership change if it is safe, and waits until it is applied.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
         let write = ProposedWrite::MemberChange(&change);
-        if let Err(rejection) = self.latest.peek(|state| admit(state, write)) {
+        if let Err(rejection) = self.latest.peek(|state| check_write(state, write)) {
             warn!("error" = %rejection, "rejecting a change of members");
             return Err(Error::NotCapable);
         }

@@ -21,7 +21,7 @@ use node::encode_change;
 use raftlog::{Opened, ReadError, TermRun};
 use recovery::{ForkCause, TimelineId, safe_revision};
 use state::{
-    CommonVersion, Machine, MemberChange, Members, Published, database, predict_members,
+    CommonVersion, MemberChange, Members, Published, ReplicatedState, database, predict_members,
     with_timeline,
 };
 use tracing::info;
@@ -38,7 +38,7 @@ const READ_BYTES_MAX: usize = 4 << 20;
 /// be consistent with the engine.
 pub(crate) fn force_new_cluster(
     opened_log: &mut Opened,
-    machine: &mut Machine,
+    machine: &mut ReplicatedState,
     config: &Config,
 ) -> Result<(), StopReason> {
     let local_id = opened_log.identity.node;
@@ -92,9 +92,9 @@ pub(crate) fn raise_revision(
     published: &Published,
     raise: &RevisionRaise,
 ) -> Result<(), StopReason> {
-    let revision = published.snapshot.revision();
+    let revision = published.keys.revision();
     // If an interrupted start has raised the revision, it has also saved the history.
-    if published.snapshot.compacted() < revision {
+    if published.keys.compacted() < revision {
         (raise.save_history)(published)?;
     }
     let marker = marker(published);
@@ -115,12 +115,12 @@ pub(crate) fn raise_revision(
 /// cluster has no timeline yet.
 fn fork_timeline(
     opened_log: &mut Opened,
-    machine: &mut Machine,
+    machine: &mut ReplicatedState,
     config: &Config,
     cause: ForkCause,
 ) -> Result<(), StopReason> {
     let state = Arc::clone(machine.published());
-    let timeline = state.timeline().fork(state.snapshot.revision().0, cause);
+    let timeline = state.timeline().fork(state.keys.revision().0, cause);
     let Some(version) = state.cluster_version.filter(|_| !timeline.is_unknown()) else {
         return Ok(());
     };
@@ -136,7 +136,7 @@ fn fork_timeline(
 
 fn apply_all(
     opened_log: &Opened,
-    machine: &mut Machine,
+    machine: &mut ReplicatedState,
     config: &Config,
 ) -> Result<(), StopReason> {
     while machine.published().applied.index < opened_log.last.index {

@@ -19,7 +19,9 @@ use pipeline::{
     Applier, Effect, Environment, Inline, LogWriter, NodeResponse, OrderWork, Orderer, Owner,
 };
 use state::mixed::DivergenceRisk;
-use state::{AppliedBatch, Command, CompactionProgress, Machine, Published, RoutineWrite, TABLES};
+use state::{
+    AppliedBatch, Command, CompactionProgress, Published, ReplicatedState, RoutineWrite, TABLES,
+};
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 use tracing::error;
@@ -259,7 +261,7 @@ impl MachineContext<StopReason> for EffectExecutor {
             }
             MachineEffect::CompactionScheduled { published, previous } => {
                 if self.hashes.hash_compaction(published, previous) {
-                    let revision = published.snapshot.compacted();
+                    let revision = published.keys.compacted();
                     self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
                 }
             }
@@ -278,7 +280,7 @@ impl MachineContext<StopReason> for EffectExecutor {
         Ok(())
     }
 
-    fn install(&self, records: &mut dyn Records) -> Result<Machine, StopReason> {
+    fn install(&self, records: &mut dyn Records) -> Result<ReplicatedState, StopReason> {
         self.stores.install(records)?;
         let machine = self.stores.open_machine(self.config.state)?;
         self.metrics.snapshot_installs.set(0);
@@ -306,7 +308,7 @@ impl MachineContext<StopReason> for EffectExecutor {
     fn install_repaired_copy(
         &self,
         current: &Marker,
-    ) -> Result<Result<Machine, TaskError>, StopReason> {
+    ) -> Result<Result<ReplicatedState, TaskError>, StopReason> {
         if let Err(error) = self.second_engine.replace(self.now(), &self.stores, current)? {
             return Ok(Err(error));
         }
@@ -472,7 +474,7 @@ impl EffectExecutor {
         self.runtime.spawn(async move {
             let token = request.token;
             let _grant = queues.streams.charge(request.bytes_max + request.revision_bytes_max);
-            let read = reads.read_for_watchers(move |published| request.read(&published.snapshot));
+            let read = reads.read_for_watchers(move |published| request.read(&published.keys));
             if let Ok(outcome) = read.await {
                 queues
                     .post_request(MachineRequest::Watch(watch::Event::ReadDone { token, outcome }));

@@ -380,7 +380,7 @@ where
 pub(crate) async fn write(handle: &MemberHandle, key: &str, value: &str) {
     within("a write", async {
         loop {
-            match handle.keyspace().execute(put(key, value)).await {
+            match handle.keyspace().propose(put(key, value)).await {
                 Ok(Outcome::Put(_)) => return,
                 Err(Error::NoLeader | Error::TimedOut(_)) => {}
                 other => panic!("a put failed: {other:?}"),
@@ -396,7 +396,7 @@ pub(crate) fn read_local(handle: &MemberHandle, key: &str) -> Option<String> {
 }
 
 pub(crate) fn value_in(published: &Published, key: &str) -> Option<String> {
-    let reader = published.snapshot.reader();
+    let reader = published.keys.reader();
     let record = reader.get(key.as_bytes(), reader.newest()).expect("the engine is sound");
     record.map(|record| String::from_utf8_lossy(&record.value()).into_owned())
 }

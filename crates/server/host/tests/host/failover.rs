@@ -20,7 +20,7 @@ async fn cluster_with_lease(adjust: fn(&mut Config)) -> (TestCluster, NodeId, Ve
     let cluster = TestCluster::with_config(3, adjust);
     cluster.network.set_call_timeout(NEVER);
     let first = cluster.leader().await;
-    within("a lease", cluster.member(first).keyspace().execute(grant(TTL_S)))
+    within("a lease", cluster.member(first).keyspace().propose(grant(TTL_S)))
         .await
         .expect("it is granted");
     for (_, member) in cluster.running() {
@@ -38,7 +38,7 @@ fn disable_timeout(config: &mut Config) {
 /// Puts a value, makes a linearizable read, and renews the lease, concurrently.
 async fn write_read_and_renew(member: &MemberHandle, key: &str) {
     let (written, read, renewed) = tokio::join!(
-        member.keyspace().execute(put(key, "1")),
+        member.keyspace().propose(put(key, "1")),
         member.keyspace().linearize(),
         member.keyspace().keep_alive(LEASE)
     );
@@ -72,13 +72,13 @@ async fn requests_survive_a_partition_of_the_leader_and_are_applied_once() {
     assert_eq!(ttl.map(|ttl| ttl.map(|ttl| ttl.ttl_s)), Ok(Some(TTL_S)));
     for (_, member) in cluster.running() {
         // If a proposal had been duplicated, the duplicate would be applied before this write.
-        within("a write", member.keyspace().execute(put("last", "1")))
+        within("a write", member.keyspace().propose(put("last", "1")))
             .await
             .expect("there is a leader");
     }
     assert_eq!(within("a read", deposed.keyspace().linearize()).await, Ok(()));
     // The initial revision, two puts during the partition, and three after it.
-    assert_eq!(deposed.keyspace().published().snapshot.revision().0, 6);
+    assert_eq!(deposed.keyspace().published().keys.revision().0, 6);
     cluster.assert_equal().await;
 }
 

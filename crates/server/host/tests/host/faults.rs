@@ -27,7 +27,7 @@ async fn a_log_fault_stops_the_member_without_acknowledging_the_write() {
     cluster.slots[&one].log.fail(fault.clone());
     let member = cluster.member(one);
     assert_eq!(
-        within("an answer", member.keyspace().execute(put("a", "2"))).await,
+        within("an answer", member.keyspace().propose(put("a", "2"))).await,
         Err(Error::Stopped)
     );
     assert_eq!(within("its end", member.stopped()).await, StopReason::Log(fault));
@@ -55,7 +55,7 @@ async fn an_engine_fault_stops_one_member_and_the_others_continue() {
     let fault = Fault::Io { doing: "writing".into(), error: "no such luck".into() };
     cluster.slots[&failed].engine.fail(fault.clone());
     let member = cluster.member(failed);
-    assert!(within("an answer", member.keyspace().execute(put("a", "1"))).await.is_err());
+    assert!(within("an answer", member.keyspace().propose(put("a", "1"))).await.is_err());
     assert_eq!(within("its end", member.stopped()).await, StopReason::Engine(fault));
     cluster.kill(failed);
     let survivor = cluster.other_than(failed);
@@ -92,7 +92,7 @@ async fn a_stopped_member_releases_its_engine_and_log() {
             expected = StopReason::Engine(fault.clone());
             cluster.slots[&one].engine.fail(fault.clone());
             assert!(
-                within("an answer", old_handle.keyspace().execute(put("a", "no"))).await.is_err()
+                within("an answer", old_handle.keyspace().propose(put("a", "no"))).await.is_err()
             );
             // The log may contain this put, because only the engine fails. It may also lack it,
             // because the member may have failed earlier, on a command that it proposed itself.
@@ -125,7 +125,7 @@ async fn a_stopped_member_releases_its_engine_and_log() {
 
 fn read_engine(published: &Published) -> Result<(), Fault> {
     const ANY: Table = Table { id: 1, name: "any" };
-    published.snapshot.view().get(ANY, b"a").map(drop)
+    published.keys.view().get(ANY, b"a").map(drop)
 }
 
 /// A frame with an undecodable command is rejected as a whole, including its valid commands. Valid

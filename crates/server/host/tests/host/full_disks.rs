@@ -20,7 +20,7 @@ fn delete(key: &str) -> Command {
 async fn until_refused(handle: &MemberHandle, command: impl Fn() -> Command) {
     within("a refusal", async {
         loop {
-            match handle.keyspace().execute(command()).await {
+            match handle.keyspace().propose(command()).await {
                 Err(NO_SPACE) => return,
                 Ok(_) | Err(Error::NoLeader | Error::TimedOut(_)) => yield_now().await,
                 other => panic!("a proposal failed: {other:?}"),
@@ -33,7 +33,7 @@ async fn until_refused(handle: &MemberHandle, command: impl Fn() -> Command) {
 /// Retries a put until the member has space for it.
 async fn write_when_space_is_free(handle: &MemberHandle, key: &str, value: &str) {
     within("room", async {
-        while handle.keyspace().execute(put(key, value)).await == Err(NO_SPACE) {
+        while handle.keyspace().propose(put(key, value)).await == Err(NO_SPACE) {
             yield_now().await;
         }
     })
@@ -50,12 +50,12 @@ async fn a_member_whose_disk_fills_up_refuses_only_requests_that_need_space() {
     cluster.slots[&one].disk.fill();
     until_refused(cluster.member(one), || put("b", "1")).await;
     assert_eq!(read(cluster.member(one), "a").await.as_deref(), Some("1"));
-    let deleted = within("a delete", cluster.member(one).keyspace().execute(delete("b"))).await;
+    let deleted = within("a delete", cluster.member(one).keyspace().propose(delete("b"))).await;
     assert!(matches!(deleted, Ok(Outcome::DeleteRange(_))), "{deleted:?}");
     assert!(!cluster.slots[&one].disk.has_reserve(), "it was removed");
 
     cluster.crash_and_restart(one);
-    assert_eq!(cluster.member(one).keyspace().execute(put("c", "1")).await, Err(NO_SPACE));
+    assert_eq!(cluster.member(one).keyspace().propose(put("c", "1")).await, Err(NO_SPACE));
     assert_eq!(read(cluster.member(one), "a").await.as_deref(), Some("1"));
 
     cluster.slots[&one].disk.free_all();

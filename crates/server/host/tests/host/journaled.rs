@@ -16,7 +16,7 @@ use metrics::Page;
 use raftlog::Identity;
 use raftlog::memory::Disk;
 use state::mixed::ClusterTransition;
-use state::{Level, Machine, MemberChange, Published, Version};
+use state::{Level, MemberChange, Published, ReplicatedState, Version};
 use tempfile::TempDir;
 use tokio::runtime::Handle as Runtime;
 use transport::memory::Network;
@@ -227,7 +227,8 @@ async fn a_member_stops_when_the_journal_loses_writes_and_keeps_them() {
     assert_eq!(within("a stop", one.handle.stop()).await, reason);
     one.engine.crash(0);
     let engine = Arc::new(MemBackend::open(&one.engine).expect("the member has closed it"));
-    let machine = Machine::open(engine, one.handle.config().state).expect("the engine is sound");
+    let machine =
+        ReplicatedState::open(engine, one.handle.config().state).expect("the engine is sound");
     assert_eq!(value_in(machine.published(), "lost").as_deref(), Some("1"));
 }
 
@@ -257,9 +258,9 @@ async fn a_full_or_read_only_journal_refuses_requests_until_it_works() {
     {
         write(handle, "a", "1").await;
         cluster.journal.set_mishap(failure);
-        assert!(handle.keyspace().execute(put("b", "1")).await.is_err());
+        assert!(handle.keyspace().propose(put("b", "1")).await.is_err());
         assert_eq!(poll("a refusal", || handle.journal_refusal()).await, kind);
-        assert_eq!(handle.keyspace().execute(put("refused", "1")).await, Err(Error::NoLeader));
+        assert_eq!(handle.keyspace().propose(put("refused", "1")).await, Err(Error::NoLeader));
         assert_eq!(handle.keyspace().linearize().await, Err(Error::NoLeader));
         cluster.journal.set_mishap(Mishap::None);
         poll("the fault's end", || handle.journal_fault().is_none().then_some(())).await;

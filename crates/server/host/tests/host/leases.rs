@@ -32,9 +32,9 @@ pub(crate) fn grant(ttl_s: i64) -> Command {
 async fn grant_with_key(cluster: &TestCluster, at: NodeId, ttl_s: i64) {
     within("a key with a lease", async {
         loop {
-            let granted = cluster.member(at).keyspace().execute(grant(ttl_s)).await;
+            let granted = cluster.member(at).keyspace().propose(grant(ttl_s)).await;
             assert!(matches!(granted, Ok(Outcome::LeaseGrant(_))), "{granted:?}");
-            match cluster.member(at).keyspace().execute(put_with("leased", "1", LEASE)).await {
+            match cluster.member(at).keyspace().propose(put_with("leased", "1", LEASE)).await {
                 Ok(_) => return,
                 Err(error) => assert_eq!(error, Error::Refused(Refusal::LeaseNotFound)),
             }
@@ -54,7 +54,7 @@ async fn an_expired_lease_deletes_its_keys_even_after_a_leader_change() {
             cluster.kill(leader);
         }
         for (_, member) in cluster.running() {
-            until(member, "its end", |state| state.snapshot.revision().0 == deleted).await;
+            until(member, "its end", |state| state.keys.revision().0 == deleted).await;
             assert_eq!(read_local(member, "leased"), None);
         }
         let leader = cluster.member(cluster.leader().await);
@@ -111,7 +111,7 @@ async fn remaining_s(cluster: &TestCluster) -> i64 {
 fn stored_lease(state: &Published) -> Option<Bytes> {
     let leases = TABLES.into_iter().find(|table| table.name == "leases");
     let leases = leases.expect("leases have a table");
-    state.snapshot.view().get(leases, &LEASE.0.to_be_bytes()).expect("the engine is sound")
+    state.keys.view().get(leases, &LEASE.0.to_be_bytes()).expect("the engine is sound")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -188,7 +188,7 @@ const NO_INLINE: Inline = Inline { apply: false, write_log: false };
 fn spawn_puts(member: &MemberHandle, count: u64) -> JoinSet<Result<Outcome, Error>> {
     let put = |_| {
         let member = member.clone();
-        async move { member.keyspace().execute(put("a", "1")).await }
+        async move { member.keyspace().propose(put("a", "1")).await }
     };
     (0..count).map(put).collect()
 }
@@ -209,11 +209,11 @@ async fn revoke_under_load(cluster: TestCluster) -> Result<Outcome, Error> {
     stall.begin();
     let puts = spawn_puts(member, LAG_MAX + 1);
     until_behind(member, LAG_MAX + 1).await;
-    assert_eq!(member.keyspace().execute(put("a", "2")).await, Err(Error::TooManyRequests));
+    assert_eq!(member.keyspace().propose(put("a", "2")).await, Err(Error::TooManyRequests));
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = LEASE.0;
     let revoking = member.clone();
-    let mut revoked = tokio::spawn(async move { revoking.keyspace().execute(revoke).await });
+    let mut revoked = tokio::spawn(async move { revoking.keyspace().propose(revoke).await });
     // An accepted revocation waits for the engine. A rejected one completes immediately.
     let accepted = until_behind(member, LAG_MAX + 2);
     let early = tokio::select! {

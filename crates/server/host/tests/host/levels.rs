@@ -38,7 +38,7 @@ async fn new_commands_are_accepted_once_all_members_support_them() {
     for (_, member) in cluster.running() {
         until(member, "a version", |state: &Published| state.cluster_version.is_some()).await;
         assert_eq!(member.cluster().published().level, Level::FIRST);
-        assert_eq!(member.keyspace().execute(newest_command()).await, Err(Error::NotCapable));
+        assert_eq!(member.keyspace().propose(newest_command()).await, Err(Error::NotCapable));
     }
     let older = units::NodeId(2);
     cluster.stop(older).await;
@@ -47,7 +47,7 @@ async fn new_commands_are_accepted_once_all_members_support_them() {
     finish_upgrade(cluster.member(older)).await;
     for (_, member) in cluster.running() {
         until(member, "a level", |state: &Published| state.level == Level::NEWEST).await;
-        assert_eq!(member.keyspace().execute(newest_command()).await, Ok(Outcome::Done));
+        assert_eq!(member.keyspace().propose(newest_command()).await, Ok(Outcome::Done));
     }
     // The level cannot be lowered, so the older release can no longer start.
     write(cluster.member(older), "a", "1").await;
@@ -63,7 +63,7 @@ async fn a_downgrade_ends_when_all_members_have_its_version() {
     let (mut cluster, leader) = TestCluster::with_leader(2).await;
     until(cluster.member(leader), "a level", |state| state.level == Level::NEWEST).await;
     assert_eq!(
-        cluster.member(leader).keyspace().execute(downgrade_to(Some(TARGET))).await,
+        cluster.member(leader).keyspace().propose(downgrade_to(Some(TARGET))).await,
         Ok(Outcome::Done)
     );
     cluster.adjust(|config| {
@@ -100,12 +100,12 @@ async fn the_id_of_a_missing_lease_is_granted_once_all_members_detach_its_keys()
     let lease_grant = Some(LeaseGrantRequest { id: LEASE.0, ttl: 600 });
     let grant = Command { lease_grant, ..Command::default() };
     cluster.start(id);
-    assert_eq!(cluster.member(id).keyspace().execute(grant.clone()).await, Err(Error::NotCapable));
+    assert_eq!(cluster.member(id).keyspace().propose(grant.clone()).await, Err(Error::NotCapable));
     cluster.stop(id).await;
     cluster.adjust(|_| {});
     cluster.start(id);
     finish_upgrade(cluster.member(id)).await;
-    cluster.member(id).keyspace().execute(grant).await.expect("it is granted");
+    cluster.member(id).keyspace().propose(grant).await.expect("it is granted");
     assert_eq!(
         state::read::lease_keys(&cluster.member(id).keyspace().published(), LEASE),
         Ok(Vec::new())

@@ -96,11 +96,11 @@ async fn a_mixed_cluster_logs_only_commands_that_etcd_supports() {
     let status = cluster.transports.statuses.lock()[&id];
     assert_eq!((status.mixed_version, status.level, status.floor), (Some([3, 5, 0]), 0, floor));
     let handle = cluster.member(id);
-    handle.keyspace().execute(add_role()).await.expect("it needs no level");
+    handle.keyspace().propose(add_role()).await.expect("it needs no level");
     let role_added = handle.cluster().published().applied.index;
-    assert!(matches!(handle.keyspace().execute(invalid_grant()).await, Err(Error::Refused(_))));
+    assert!(matches!(handle.keyspace().propose(invalid_grant()).await, Err(Error::Refused(_))));
     assert_eq!(
-        handle.keyspace().execute(downgrade_to(Some(VERSION))).await,
+        handle.keyspace().propose(downgrade_to(Some(VERSION))).await,
         Err(Error::NotCapable)
     );
     let moved = MemberChange::Update { id, peer_urls: vec!["quic://member.invalid:1".into()] };
@@ -279,7 +279,7 @@ async fn a_refusal_that_an_older_etcd_lacks_raises_no_alarm_if_the_data_matches(
     let handle = cluster.member(leader);
     let peer = cluster.other_than(leader);
     let alarms = || handle.keyspace().published().alarms.of(AlarmType::Corrupt);
-    handle.keyspace().execute(add_role()).await.expect("the role is new");
+    handle.keyspace().propose(add_role()).await.expect("the role is new");
     cluster.transports.etcd_releases.lock().insert(peer, [3, 5, 8]);
     assert_eq!(handle.cluster().find_etcd_without(ApplyRule::GrantedRanges), None);
     let named = (peer, "etcd 3.5.8".to_owned());

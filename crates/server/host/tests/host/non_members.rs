@@ -119,8 +119,8 @@ async fn the_leader_does_not_reveal_the_keys_of_a_lease() {
     let (cluster, leader) = TestCluster::with_leader(1).await;
     let member = cluster.member(leader);
     until_idle(member).await;
-    member.keyspace().execute(grant(600)).await.expect("the lease is granted");
-    member.keyspace().execute(put_with(SECRET, "1", LEASE)).await.expect("the lease exists");
+    member.keyspace().propose(grant(600)).await.expect("the lease is granted");
+    member.keyspace().propose(put_with(SECRET, "1", LEASE)).await.expect("the lease exists");
     let mut outsider = NonMember::new(&cluster, leader);
     for with_keys in [0, 1] {
         outsider.call_with_retry(TIME_TO_LIVE, &[LEASE.0.cast_unsigned(), with_keys]).await;

@@ -77,7 +77,7 @@ async fn an_engine_ahead_of_its_log_starts_only_after_an_interrupted_install() {
     // Give the lagging member the engine contents of another member, but not its log.
     let ahead = backend::MemBackend::open(&cluster.slots[&other].engine).expect("it is stopped");
     let behind = backend::MemBackend::open(&cluster.slots[&lagging].engine).expect("it is stopped");
-    let published = state::Machine::open(std::sync::Arc::new(ahead), state_config(lagging));
+    let published = state::ReplicatedState::open(std::sync::Arc::new(ahead), state_config(lagging));
     let published = std::sync::Arc::clone(published.expect("it is sound").published());
     behind.replace(&mut state::StateExport::new(&published)).expect("the disk is sound");
     drop((published, behind));
@@ -101,6 +101,6 @@ fn state_config(node: NodeId) -> state::Config {
 
 fn applied_index(cluster: &TestCluster, id: NodeId) -> Index {
     let engine = backend::MemBackend::open(&cluster.slots[&id].engine).expect("it is stopped");
-    let machine = state::Machine::open(std::sync::Arc::new(engine), state_config(id));
+    let machine = state::ReplicatedState::open(std::sync::Arc::new(engine), state_config(id));
     machine.expect("it is sound").published().applied.index
 }

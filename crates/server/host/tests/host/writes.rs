@@ -48,7 +48,7 @@ async fn concurrent_writes_on_all_members_are_applied() {
     }
     for (_, member) in cluster.running() {
         assert_eq!(read(member, "1-99").await.as_deref(), Some("value"));
-        assert_eq!(member.keyspace().published().snapshot.revision().0, 301);
+        assert_eq!(member.keyspace().published().keys.revision().0, 301);
     }
     cluster.assert_equal().await;
 }
@@ -126,7 +126,7 @@ async fn a_partitioned_member_serves_only_stale_local_reads() {
     drop(within("the leader to be missed", gone).await);
     let member = cluster.member(alone);
     let (write, read) =
-        tokio::join!(member.keyspace().execute(put("a", "3")), member.keyspace().linearize());
+        tokio::join!(member.keyspace().propose(put("a", "3")), member.keyspace().linearize());
     assert!(matches!(write, Err(Error::NoLeader)), "{write:?}");
     assert!(matches!(read, Err(Error::TimedOut(_))), "{read:?}");
     assert_eq!(read_local(member, "a").as_deref(), Some("1"));
@@ -148,7 +148,7 @@ async fn a_proposal_waits_until_a_leader_is_elected() {
     let gone = status.wait_for(|status| status.leadership.leader.is_none());
     drop(within("the leader to be missed", gone).await);
     let member = cluster.member(ONE).clone();
-    let waiting = tokio::spawn(async move { member.keyspace().execute(put("late", "1")).await });
+    let waiting = tokio::spawn(async move { member.keyspace().propose(put("late", "1")).await });
     ids[1..].iter().for_each(|id| cluster.start(*id));
     let outcome = within("the write", waiting).await.expect("it does not panic");
     assert!(matches!(outcome, Ok(Outcome::Put(_))), "{outcome:?}");
@@ -160,10 +160,10 @@ async fn refusals_reach_their_caller() {
     let member = cluster.member(ONE);
     let mut revoke = Command::default();
     revoke.lease_revoke.get_or_insert_default().id = 7;
-    let refused = within("an answer", member.keyspace().execute(revoke)).await;
+    let refused = within("an answer", member.keyspace().propose(revoke)).await;
     assert_eq!(refused, Err(Error::Refused(Refusal::LeaseNotFound)));
     let large = "x".repeat(2_000_000);
-    let refused = within("an answer", member.keyspace().execute(put("a", &large))).await;
+    let refused = within("an answer", member.keyspace().propose(put("a", &large))).await;
     assert_eq!(refused, Err(Error::TooLarge));
 }
 
@@ -173,7 +173,7 @@ async fn a_stopped_member_refuses_requests() {
     let member = cluster.member(ONE).clone();
     write(&member, "a", "1").await;
     cluster.stop(ONE).await;
-    assert_eq!(member.keyspace().execute(put("a", "2")).await, Err(Error::Stopped));
+    assert_eq!(member.keyspace().propose(put("a", "2")).await, Err(Error::Stopped));
     assert_eq!(member.keyspace().linearize().await, Err(Error::Stopped));
     assert!(member.keyspace().watch().is_err());
     assert_eq!(member.stopped().await, StopReason::Requested);
@@ -187,7 +187,7 @@ async fn a_waiting_proposal_fails_when_the_member_stops() {
     cluster.stop(NodeId(2)).await;
     cluster.stop(NodeId(3)).await;
     let member = cluster.member(ONE).clone();
-    let waiting = tokio::spawn(async move { member.keyspace().execute(put("a", "1")).await });
+    let waiting = tokio::spawn(async move { member.keyspace().propose(put("a", "1")).await });
     tokio::task::yield_now().await;
     cluster.stop(ONE).await;
     let outcome = within("an answer", waiting).await.expect("it does not panic");

@@ -14,7 +14,7 @@ use lifecycle::{
     DataDirKind, Event, LogSummary, RepairMarker, RunOptions, SetAsideReason, StartRecord,
 };
 use raftlog::{Identity, Opened};
-use state::{Machine, Member, Version};
+use state::{Member, ReplicatedState, Version};
 use tracing::{info, warn};
 use transport::Peer;
 use units::{ClusterId, Index, NodeId};
@@ -47,7 +47,7 @@ impl StartupStorage {
         &mut self,
         ctx: &MemberContext,
     ) -> Result<Vec<Member>, Error> {
-        Ok(match Machine::stored_members(&*self.engine(ctx)?.0) {
+        Ok(match ReplicatedState::stored_members(&*self.engine(ctx)?.0) {
             Ok((members, level)) if level < older_peers::LEVEL_OF_0_1_5 => {
                 members.current.into_values().collect()
             }
@@ -57,7 +57,8 @@ impl StartupStorage {
     }
 
     pub(super) fn open_engine(&mut self, ctx: &MemberContext) -> Result<Event, Error> {
-        let state = Machine::open(Arc::clone(&self.engine(ctx)?.0), ctx.host_config().state);
+        let state =
+            ReplicatedState::open(Arc::clone(&self.engine(ctx)?.0), ctx.host_config().state);
         let synced = ctx.data.high_water_mark().read().map_err(datadir::Error::from)?;
         Ok(Event::EngineOpened(state?.published().applied.index.max(Index(synced))))
     }
@@ -239,7 +240,7 @@ fn measure_extent(ctx: &MemberContext, index: Index) -> Result<DataExtent, Error
     }
     let engine = ctx.open_engine().map_err(Error::Engine)?;
     let log = ctx.open_log_for(&*engine)?;
-    let state = Machine::open(engine, ctx.host_config().state)?;
+    let state = ReplicatedState::open(engine, ctx.host_config().state)?;
     let extent = host::data_extent(state.published(), &*log.log.reader(), index);
     extent.map_err(|error| Error::DataDir(error.to_string()))
 }

@@ -13,7 +13,7 @@ use tracing::info;
 
 use crate::context::{MemberContext, run_blocking};
 use crate::peer_client;
-use crate::serving::{serve_peers, start_peer_thread};
+use crate::serving::{serve_peer_urls, start_peer_thread};
 use crate::timelines;
 
 /// The advice for a damaged member of a mixed cluster, which may have both etcd and etcdd members.
@@ -68,7 +68,7 @@ async fn fetch_copy(
     let repair_driver = Arc::new(OfflineRepairDriver::for_timeline(&record.timeline));
     let (transport, peer_services) =
         ctx.start_transport(identity, peer_io, Arc::clone(&repair_driver) as _)?;
-    let serving = serve_peers(peer_listeners, peer_services, workers, ctx)?;
+    let serving = serve_peer_urls(peer_listeners, peer_services, workers, ctx)?;
     let config = state::Config { node: identity.node, ..ctx.host_config().state };
     let copy = repair_driver.fetch_copy(&*transport, &ctx.repair_scratch(), config).await;
     drop(transport);

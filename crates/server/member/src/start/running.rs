@@ -104,7 +104,11 @@ impl RunningMember {
         self.autopilot_tasks.pilot.set_forks(ctx.recovery_files().timeline()?.forks);
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
-        self.api = Some(servers.serve_peers((&self.handle, &self.autopilot_tasks), port, ctx)?);
+        self.api = Some(servers.start_api_and_serve_peers(
+            (&self.handle, &self.autopilot_tasks),
+            port,
+            ctx,
+        )?);
         self.tasks.spawn(peer_trust::approve_closes(Arc::clone(ctx), self.handle.clone()));
         if let Some(check) = BootstrapCheck::new(ctx.start_flags(), pending.distrusts_peers) {
             self.tasks.spawn(bootstrap_check::run(check, Arc::clone(ctx), self.handle.clone()));

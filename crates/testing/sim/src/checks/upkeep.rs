@@ -33,7 +33,7 @@ pub(crate) enum StateMatch {
 pub(crate) struct UpkeepChecks {
     config: state::Config,
     /// A state machine without faults. It applies entries only when a comparison needs them.
-    reference: state::Machine,
+    reference: state::ReplicatedState,
     /// The reference state at each index.
     states: Vec<Arc<Published>>,
     /// Whether any member has been a suspect.

@@ -138,7 +138,7 @@ pub(super) struct RunOptions<'a> {
 impl RunningMember {
     pub(super) fn new(
         now: Time,
-        (opened, (store, state)): (Opened, (MemberStore, state::Machine)),
+        (opened, (store, state)): (Opened, (MemberStore, state::ReplicatedState)),
         (start, node_start): (consensus::Start, node::StartPositions),
         options: &RunOptions<'_>,
     ) -> Self {
@@ -762,7 +762,7 @@ impl MachineContext<MemberStop> for RunningMember {
     fn install_repaired_copy(
         &self,
         current: &Marker,
-    ) -> Result<Result<state::Machine, TaskError>, MemberStop> {
+    ) -> Result<Result<state::ReplicatedState, TaskError>, MemberStop> {
         if let Err(error) = self.replay(current) {
             return Ok(Err(error));
         }
@@ -773,7 +773,10 @@ impl MachineContext<MemberStop> for RunningMember {
         }))
     }
 
-    fn install(&self, records: &mut dyn backend::Records) -> Result<state::Machine, MemberStop> {
+    fn install(
+        &self,
+        records: &mut dyn backend::Records,
+    ) -> Result<state::ReplicatedState, MemberStop> {
         let marker = self.env().installing.clone().expect("the snapshot was opened");
         let machine = self.store.replace(&collect_records(records)?)?;
         if machine_etcd::marker(machine.published()) != marker {

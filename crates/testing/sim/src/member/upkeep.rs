@@ -21,7 +21,7 @@ use crate::store::{MemberStore, collect_records};
 pub(crate) struct RunningUpkeep {
     pub(super) queue: ThreadQueue<Upkeep>,
     /// During a repair, the state machine on the second engine, which holds the received copy.
-    pub(crate) copy: RefCell<Option<state::Machine>>,
+    pub(crate) copy: RefCell<Option<state::ReplicatedState>>,
     /// The keyspace hashes of the most recent compactions.
     pub(crate) compactions: RefCell<BTreeMap<Revision, HashReport>>,
 }
@@ -65,7 +65,7 @@ impl RunningUpkeep {
         let hashed =
             or_stop(hash_compaction(state, previous))?.expect("the history is still there");
         let mut hashes = self.compactions.borrow_mut();
-        let revision = state.snapshot.compacted();
+        let revision = state.keys.compacted();
         hashes.insert(revision, hashed.into());
         if hashes.len() > COMPACTION_HASHES_MAX {
             hashes.pop_first();
@@ -94,7 +94,7 @@ impl RunningUpkeep {
     pub(super) fn replace(
         &self,
         machine: &MemberStore,
-    ) -> Result<Result<state::Machine, TaskError>, MemberStop> {
+    ) -> Result<Result<state::ReplicatedState, TaskError>, MemberStop> {
         let copy = self.copy.take().expect("a repair installs only a stored copy");
         match machine.replace(&collect_records(&mut StateExport::new(copy.published()))?) {
             Err(state::Halt::Fault(full @ backend::Fault::Full { .. })) => Ok(Err(full.into())),

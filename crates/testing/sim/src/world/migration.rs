@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use state::admission::{AvailableSpace, ProposedWrite, admit};
+use state::admission::{AvailableSpace, ProposedWrite, check_write};
 use state::mixed::{ClusterTransition, transition};
 use state::read::hash_kv;
 use state::{Command, Published};
@@ -91,7 +91,8 @@ impl World {
     pub(crate) fn may_propose(&self, id: NodeId, command: &Command) -> bool {
         match self.published_at(id).filter(|state| state.mixed_version().is_some()) {
             Some(open) => {
-                admit(&open, ProposedWrite::Command(command, AvailableSpace::UNLIMITED)).is_ok()
+                check_write(&open, ProposedWrite::Command(command, AvailableSpace::UNLIMITED))
+                    .is_ok()
             }
             None => state::required_level(command) <= self.level_at(id),
         }

@@ -19,7 +19,7 @@ use crate::tests::imported::with_a_missing_lease;
 use crate::tests::v2::set;
 use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, World, member};
-use crate::{Level, Machine, Member, MemberChange, Members, Version, downgrade_to, read};
+use crate::{Level, Member, MemberChange, Members, ReplicatedState, Version, downgrade_to, read};
 
 pub(super) fn dumped(world: &World) -> Buckets {
     collect_buckets(|visit| dump_for_etcd(world.published(), visit))
@@ -52,7 +52,7 @@ pub(super) fn load_from_etcd(
     })?;
     assert!(order[0].0 == 0 && order.is_sorted_by(|one, next| one < next));
     stream_from_etcd(&file(buckets), &engine(), &state, &mut |records| into.replace(records))?;
-    let machine = Machine::open(Arc::new(into), CONFIG).unwrap();
+    let machine = ReplicatedState::open(Arc::new(into), CONFIG).unwrap();
     Ok(World { machine, log: source.log.clone(), ..World::new() })
 }
 

@@ -17,7 +17,7 @@ use crate::tests::v2::{remove, set};
 use crate::tests::world::v2_command;
 use crate::tests::world::{CONFIG, VERSION, World, member};
 use crate::{
-    Config, Halt, Level, Machine, Member, MemberChange, Members, Outcome, Refusal, Version,
+    Config, Halt, Level, Member, MemberChange, Members, Outcome, Refusal, ReplicatedState, Version,
     downgrade_to, encode,
 };
 
@@ -229,8 +229,8 @@ fn a_release_without_the_migration_level_halts_before_finish_applies() {
 #[test]
 fn an_engine_that_has_applied_an_entry_is_not_seeded() {
     let backend = Arc::new(MemBackend::open(&MemDisk::new()).unwrap());
-    let machine = Machine::open(backend.clone(), CONFIG).unwrap();
+    let machine = ReplicatedState::open(backend.clone(), CONFIG).unwrap();
     World { machine, ..World::new() }.put("a", "1");
     seed(&*backend, VERSION).unwrap();
-    assert_eq!(Machine::open(backend, CONFIG).unwrap().published().mixed_version(), None);
+    assert_eq!(ReplicatedState::open(backend, CONFIG).unwrap().published().mixed_version(), None);
 }

@@ -19,7 +19,11 @@ const HEALTHY: ServingStatus = ServingStatus {
 
 fn admit(method: Method, headers: &HeaderMap, serving_status: ServingStatus) -> Result<(), Status> {
     let caller = Caller::new(&Arc::default(), headers);
-    super::admit(method, headers, serving_status.unavailable_reason(requirements(method, &caller)))
+    super::check_availability(
+        method,
+        headers,
+        serving_status.unavailable_reason(requirements(method, &caller)),
+    )
 }
 
 fn headers(name: &'static str, value: &[u8]) -> HeaderMap {

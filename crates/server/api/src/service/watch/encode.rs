@@ -16,12 +16,12 @@ use proto::etcdserverpb::ResponseHeader;
 use proto::spliced::WatchResponse;
 use services::WatchChunk;
 use services::refusal::{self, NO_WATCHER};
-use state::{Fault, Published, Snapshot};
+use state::{Fault, KeyView, Published};
 use tonic::Status;
 use units::Revision;
 use watch::{Body, Delivery, KeyEvent, PendingResponse, StoredEvents, WatchId, WatchRejection};
 
-use super::retention::RetainedSnapshot;
+use super::retention::RetainedView;
 use crate::error;
 
 /// The protobuf tag of `prev_kv` in `mvccpb.Event`: field 3, length-delimited.
@@ -52,13 +52,13 @@ pub(super) struct WatchEncoder {
     /// bytes.
     remaining: (usize, usize),
     /// The source of the later chunks, if they need the engine.
-    pub(super) retained: Option<RetainedSnapshot>,
+    pub(super) retained: Option<RetainedView>,
 }
 
 /// A chunk, and the encoder for the rest of the response if there is more.
 ///
 /// The value is `None` if the message cannot be completed. This happens when a compaction removes
-/// its events or previous values, and no snapshot retains them.
+/// its events or previous values, and no view retains them.
 pub(super) type EncodedChunk = Option<(WatchChunk, Option<WatchEncoder>)>;
 
 /// An event to encode: the position after it, its revision, and the event itself.
@@ -132,7 +132,7 @@ impl WatchEncoder {
         limits: EncodeLimits,
         published: &Published,
     ) -> Result<EncodedChunk, Fault> {
-        let Some(source) = self.source(&published.snapshot) else { return Ok(None) };
+        let Some(source) = self.source(&published.keys) else { return Ok(None) };
         let source = &*source;
         let mut events = Vec::new();
         let mut chunk_bytes = 0;
@@ -199,9 +199,9 @@ impl WatchEncoder {
         Ok(Some((chunk, self.into_rest(source))))
     }
 
-    /// Returns the snapshot to read from, or `None` if the events are compacted.
-    fn source<'a>(&self, latest: &'a Snapshot) -> Option<Cow<'a, Snapshot>> {
-        match (self.retained.as_ref().and_then(RetainedSnapshot::get), &self.stored) {
+    /// Returns the view to read from, or `None` if the events are compacted.
+    fn source<'a>(&self, latest: &'a KeyView) -> Option<Cow<'a, KeyView>> {
+        match (self.retained.as_ref().and_then(RetainedView::get), &self.stored) {
             (Some(retained), _) => Some(Cow::Owned(retained)),
             (None, Some(stored)) => stored.source(latest).map(Cow::Owned),
             (None, None) => Some(Cow::Borrowed(latest)),
@@ -209,7 +209,7 @@ impl WatchEncoder {
     }
 
     /// Returns the encoder if it has more events. It retains `source` if they need the engine.
-    fn into_rest(mut self, source: &Snapshot) -> Option<Self> {
+    fn into_rest(mut self, source: &KeyView) -> Option<Self> {
         if !self.has_more_events() {
             return None;
         }
@@ -217,7 +217,7 @@ impl WatchEncoder {
             let with_previous = self.delivery.revisions.first().filter(|_| self.delivery.previous);
             let first_revision = (self.stored.as_ref().map(|stored| stored.revision))
                 .or(with_previous.map(|events| events.changes.revision));
-            self.retained = first_revision.map(|first| RetainedSnapshot::new(source, first));
+            self.retained = first_revision.map(|first| RetainedView::new(source, first));
         }
         Some(self)
     }
@@ -230,7 +230,7 @@ impl WatchEncoder {
     /// Reads the remaining events from the storage engine.
     fn stored<'a>(
         &'a self,
-        source: &'a Snapshot,
+        source: &'a KeyView,
     ) -> impl Iterator<Item = Result<PendingEvent<'a>, Fault>> {
         self.stored.iter().flat_map(move |stored| {
             stored.read(source, self.next_position.1).map(move |read| {

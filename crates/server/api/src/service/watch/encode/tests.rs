@@ -10,7 +10,7 @@ use prost::Message;
 use proto::etcdserverpb::{CompactionRequest, PutRequest, ResponseHeader, WatchResponse};
 use proto::mvccpb;
 use services::WatchChunk;
-use state::{Command, Machine, Published};
+use state::{Command, Published, ReplicatedState};
 use units::{Entry, EntryKind, Index, NodeId, Revision, Term, Time};
 use watch::{Body, Delivery, PendingResponse, Response, RevisionEvents, WatchId, WatchRejection};
 
@@ -23,7 +23,7 @@ fn empty_state() -> Arc<Published> {
     machine().published().clone()
 }
 
-fn machine() -> Machine {
+fn machine() -> ReplicatedState {
     let second = Duration::from_secs(1);
     let lease = state::LeaseConfig {
         ttl_min_s: 1,
@@ -41,7 +41,7 @@ fn machine() -> Machine {
         level: state::Level::NEWEST,
     };
     let backend = MemBackend::open(&MemDisk::new()).expect("memory has no faults");
-    Machine::open(Arc::new(backend), config).expect("memory has no faults")
+    ReplicatedState::open(Arc::new(backend), config).expect("memory has no faults")
 }
 
 fn response(body: Body) -> PendingResponse {
@@ -182,8 +182,8 @@ fn a_message_outlasts_a_compaction_until_its_snapshot_is_released() {
     });
     let applied = machine().apply(Time::ZERO, &Vec::from_iter(entries)).expect("no faults");
     let retained = rest.retained.clone().expect("previous values need a snapshot");
-    assert!(retained.refresh(&empty_state().snapshot));
-    assert!(!retained.refresh(&applied.published.snapshot));
+    assert!(retained.refresh(&empty_state().keys));
+    assert!(!retained.refresh(&applied.published.keys));
     let second = rest.next_chunk(limits, &applied.published).expect("memory has no faults");
     let rest = second.and_then(|(_, rest)| rest).expect("the third event is left");
     retained.release();

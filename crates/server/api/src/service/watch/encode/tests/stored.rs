@@ -7,7 +7,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest,
 };
-use state::{AppliedBatch, Budget, Command, Machine};
+use state::{AppliedBatch, Budget, Command, ReplicatedState};
 use units::{Entry, EntryKind, Revision, Term, Time};
 use watch::{
     Config, Create, Effect, Event, Filters, Hub, PendingResponse, ReadRequest, StreamId,
@@ -24,14 +24,14 @@ fn put(key: &str, value: &str) -> Request {
     Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })
 }
 
-fn apply(machine: &mut Machine, command: &Command) -> AppliedBatch {
+fn apply(machine: &mut ReplicatedState, command: &Command) -> AppliedBatch {
     let index = machine.published().applied.index.next();
     let data = state::encode(command);
     let entry = Entry { kind: EntryKind::Normal, term: Term(1), index, data };
     machine.apply(Time::ZERO, &[entry]).expect("memory has no faults")
 }
 
-fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> AppliedBatch {
+fn txn(machine: &mut ReplicatedState, requests: impl Iterator<Item = Request>) -> AppliedBatch {
     let success = requests.map(|request| RequestOp { request: Some(request) }).collect();
     let txn = Some(TxnRequest { success, ..TxnRequest::default() });
     apply(machine, &Command { txn, ..Command::default() })
@@ -42,7 +42,7 @@ fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> Applie
 fn deliveries(
     (batch_bytes_max, value_bytes): (NonZeroUsize, usize),
     adapt: fn(ReadRequest) -> ReadRequest,
-) -> (Machine, Hub, Vec<PendingResponse>) {
+) -> (ReplicatedState, Hub, Vec<PendingResponse>) {
     let mut machine = machine().with_batch_bytes_max(batch_bytes_max);
     let value = "v".repeat(value_bytes);
     txn(&mut machine, (0..10).map(|number| put(&format!("k{number}"), &value)));
@@ -70,11 +70,11 @@ fn deliveries(
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
     let puts = (0..10).map(|number| put(&format!("k{number}"), &value));
     let applied = txn(&mut machine, puts.chain([delete, put("k3", "again"), put("kk", "new")]));
-    let snapshot = &applied.published.snapshot;
+    let snapshot = &applied.published.keys;
     hub.handle(
         Time::ZERO,
         match applied.large_revision {
-            Some(summary) => Event::ChangedLarge { summary, snapshot: snapshot.clone() },
+            Some(summary) => Event::ChangedLarge { summary, keys: snapshot.clone() },
             None => Event::Changed { changes: applied.events },
         },
     );
@@ -113,7 +113,7 @@ fn the_events_of_a_large_revision_take_no_memory_until_they_are_sent() {
 
 #[test]
 fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
-    let messages = |machine: &Machine, responses: &[PendingResponse]| {
+    let messages = |machine: &ReplicatedState, responses: &[PendingResponse]| {
         Vec::from_iter(
             responses.iter().map(|pending| decode_all_in(machine.published(), pending, 300)),
         )
