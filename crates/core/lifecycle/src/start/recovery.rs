@@ -1,6 +1,6 @@
-//! Step 2 of a start, which forces a new cluster, fences the member, or finds a peer of an older
-//! release. The rules are in [`force`](crate::force) and [`fencing`](crate::fencing). The second
-//! half of this file records a forced start once the member runs.
+//! Step 2 of a start, which forces a new cluster or fences the member. The rules are in
+//! [`force`](crate::force) and [`fencing`](crate::fencing). The second half of this file records a
+//! forced start once the member runs.
 //!
 //! A start with the flag stores a token in the [`ForceRecord`]. A later start that finds the token
 //! treats the flag as a possible leftover, and does not force immediately.

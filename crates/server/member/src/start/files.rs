@@ -188,7 +188,6 @@ fn recovery_inputs(ctx: &MemberContext) -> Result<RecoveryInputs, Error> {
         &config.cluster.initial_token,
     );
     let others = initial_members.into_iter().filter(|member| member.name != config.name);
-    // A member that has data can start without the list of machines, so a read error is ignored.
     Ok(RecoveryInputs {
         flag: config.recovery.force_new.then(|| ForceFlag {
             is_one_shot: config.is_force_one_shot(),
