@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -383,7 +384,19 @@ impl Maintenance for NamespaceLayer {
         hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
         snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
         move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
+    }
+
+    /// Rejects actions that etcd lacks, because a member of release 0.1.5 would take them for quota
+    /// commands, which must not bypass the namespace.
+    async fn downgrade(
+        &self,
+        caller: &Caller,
+        request: pb::DowngradeRequest,
+    ) -> Result<pb::DowngradeResponse, Status> {
+        DowngradeAction::try_from(request.action).map_err(|_| {
+            Status::invalid_argument("a namespace allows only etcd's downgrade actions")
+        })?;
+        self.upstream.maintenance.downgrade(caller, request).await
     }
 }
 

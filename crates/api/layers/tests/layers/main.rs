@@ -153,6 +153,11 @@ async fn quotas_are_inside_the_namespace() {
         assert_eq!(change_limit(&inside, delete).await.unwrap(), [""]);
         assert_eq!(list_quotas(&inside).await, [""]);
         assert_eq!(list_quotas(&member).await, ["a/", "b/"]);
+
+        // The layer itself must reject this. A member reports an unknown method.
+        let request = pb::DowngradeRequest { action: 100, ..Default::default() };
+        let refusal = inside.maintenance.downgrade(&Caller::default(), request).await.unwrap_err();
+        assert!(refusal.message().contains("a namespace allows only"), "{refusal}");
     })
     .await;
 }
