@@ -32,7 +32,6 @@ const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A member's report about its own settings, certificates and connections.
 #[derive(Default, Deserialize, Serialize)]
-#[serde(default)]
 pub(crate) struct MemberReport {
     /// The effective values of the settings that can change at runtime.
     pub(crate) settings: Variables,

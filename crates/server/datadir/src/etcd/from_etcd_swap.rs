@@ -236,21 +236,7 @@ impl<'a> FromEtcdSwap<'a> {
                     .missing_data_error("its folder etcdd, or beside it with the suffix .etcdd"));
             }
         }
-        // Remove the placeholder, so that a rollback to the release that wrote these files stays
-        // possible. If `snap` is a mount point, it cannot be removed, and that release will reject
-        // the directory.
-        let snap = snap_dir(self.root);
-        match fs::rename(&snap, self.work_dir.join("snap")) {
-            Err(error)
-                if !matches!(
-                    error.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::ResourceBusy
-                ) =>
-            {
-                Err(io_error("removing", &snap, &error))
-            }
-            _ => sync_dir(&self.member),
-        }
+        sync_dir(&self.member)
     }
 
     fn missing_data_error(&self, log_dir: &str) -> Error {
