@@ -235,7 +235,7 @@ impl BootstrapCheck {
         // it a mixed cluster.
         let error = match peer_versions::decide_bootstrap(peers).transpose()? {
             Ok(version) if version >= LATE_JOIN_VERSION_MIN || !view.has_leader_entry() => {
-                info!("version" = %version, "a founder runs etcd; opening the cluster for it");
+                info!("version" = %version, "a bootstrap member runs etcd; the cluster is mixed");
                 return Some(Effect::EnableMixedMode(version));
             }
             Ok(_) => IncompatiblePeer::LateEtcd34,

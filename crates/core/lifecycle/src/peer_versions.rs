@@ -178,9 +178,9 @@ impl fmt::Display for ProbeOutcome {
             Self::Runs(software, _) => write!(f, "runs {software}"),
             Self::Waiting => f.write_str("runs etcdd, and waits before its conversion"),
             Self::ConvertingToEtcddOnly => {
-                f.write_str("runs etcdd, and converts for a closed cluster")
+                f.write_str("runs etcdd, and converts for an etcdd-only cluster")
             }
-            Self::ConvertingToMixed => f.write_str("has begun its conversion for an open cluster"),
+            Self::ConvertingToMixed => f.write_str("has begun its conversion for a mixed cluster"),
             Self::Absent(reason) => write!(f, "does not answer ({reason})"),
             Self::Failed(reason) => write!(f, "cannot be probed ({reason})"),
             Self::NeedsEtcdProtocol(version) => {
@@ -242,7 +242,7 @@ pub(crate) fn decide_conversion(
             warn!(
                 "peer" = %mixed_peer,
                 "reason" = %etcdd_only,
-                "converting for a closed cluster; this member does not connect to etcd"
+                "converting for an etcdd-only cluster; this member does not connect to etcd"
             );
         }
         return Ok(Some(ConversionPeers::Stopped));

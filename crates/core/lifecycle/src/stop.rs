@@ -56,8 +56,8 @@ pub enum StopReason {
     /// This member has converted its etcd data directory for a mixed cluster, but a majority has
     /// converted for an etcdd-only cluster.
     #[error(
-        "a majority of the voters has left etcd for a closed cluster, so this member needs a copy \
-         of their data"
+        "a majority of the voters has left etcd for an etcdd-only cluster, so this member needs a \
+         copy of their data"
     )]
     PeersAreEtcddOnly,
     /// The Raft log failed, or its data cannot be trusted.
@@ -80,9 +80,9 @@ pub enum StopReason {
     },
     /// The cluster is a mixed cluster with etcd, but the transport lacks etcd's peer protocol.
     #[error(
-        "the cluster is open for etcd, but this member's transport does not speak etcd's peer \
+        "the cluster is mixed, but this member's transport does not speak etcd's peer \
          protocol; use --peer-transport grpc in a build with the feature transport-etcd, until \
-         `etcdctl migrate finish` has closed the cluster"
+         `etcdctl migrate finish` has run"
     )]
     NoTransportForEtcd,
     /// Another running member of the same journal has one of this member's peer URLs.

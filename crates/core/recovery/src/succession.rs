@@ -291,7 +291,7 @@ impl Provenance {
     /// Returns whether `ledger` proves that another cluster saved this backup.
     ///
     /// A ledger without any record of the target proves nothing. It may have been cleared when the
-    /// cluster was reopened for etcd, or a proxy from an older release may have omitted it.
+    /// cluster was made mixed, or a proxy from an older release may have omitted it.
     #[must_use]
     pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
         self.identity.is_some_and(|recorded| ledger.knows_target_of(recorded.value()))

@@ -131,7 +131,7 @@ impl CommonVersion {
     }
 
     /// Like [`command`](Self::command), for the leader of a cluster whose level is `current`. The
-    /// cluster may be reopened for etcd before the command is applied. A level above
+    /// cluster may be made mixed before the command is applied. A level above
     /// [`Level::MIGRATION`] would then lock etcd out again, so such a command is marked to be
     /// refused in that case.
     #[must_use]
@@ -162,7 +162,7 @@ impl fmt::Display for CommonVersion {
 }
 
 /// The value of a command's `ID` field that marks it as valid only in an etcdd-only cluster. Such a
-/// command has no effect if the cluster is reopened for etcd before it is applied. Two kinds of
+/// command has no effect if the cluster is made mixed before it is applied. Two kinds of
 /// command use it: those that raise the level, and those that store lease checkpoints, which an
 /// etcd leader would not remove when it renews the lease.
 pub(crate) const ETCDD_ONLY_ID: u64 = b'C' as u64;

@@ -104,7 +104,7 @@ pub enum RepairError {
     NoState,
     /// The cluster is mixed, and etcd members can neither confirm nor send a copy.
     #[error(
-        "a cluster that is open for etcd has no repairs; replace the member, or close the cluster \
+        "a mixed cluster has no repairs; replace the member, or finish the migration \
          with `etcdctl migrate finish`"
     )]
     MixedCluster,

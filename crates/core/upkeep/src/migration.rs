@@ -188,7 +188,9 @@ impl MigrationRequest {
                 }
                 let confirmed = responses.iter().flat_map(statuses).filter(has_applied).count();
                 if confirmed < members.current.len() {
-                    warn!("some members have not confirmed that the cluster is closed or reopened");
+                    warn!(
+                        "some members have not confirmed that the cluster is etcdd-only or mixed"
+                    );
                 }
                 let awaiting = PhaseResult::Next(AwaitingLevel(io.now + LAG_MAX));
                 Ok(if reopens { done } else { awaiting })
@@ -334,7 +336,7 @@ fn blocker_in_status(
              transport-etcd"
         }
         (_, Some(peer)) if !is_migration_level(peer.level) => {
-            "has not reached the command level of open clusters yet"
+            "has not reached the command level of mixed clusters yet"
         }
         (_, Some(_)) => return None,
     })

@@ -117,7 +117,7 @@ pub enum PeerResponse {
     /// The member's migration status and capabilities.
     #[prost(message, tag = "13")]
     Status(PeerStatusReport),
-    /// The migration cannot be finished, or the cluster cannot be reopened for etcd. Only an
+    /// The migration cannot be finished, or the cluster cannot be made mixed. Only an
     /// operator receives this response.
     #[prost(message, tag = "14")]
     Blocked(MigrationBlockers),
@@ -223,7 +223,7 @@ pub struct PeerStatusReport {
     pub auth_digest: Option<u32>,
 }
 
-/// The reasons why a migration cannot be finished, or a cluster cannot be reopened for etcd.
+/// The reasons why a migration cannot be finished, or a cluster cannot be made mixed.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MigrationBlockers {
     /// One message for each reason.

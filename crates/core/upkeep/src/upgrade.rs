@@ -161,7 +161,7 @@ fn build_status(
     }
     if facts.policy().pinned.is_some() {
         // `pinned` is set in a mixed cluster.
-        let message = "the cluster is open for etcd: `etcdctl migrate finish` raises its level";
+        let message = "the cluster is mixed: `etcdctl migrate finish` raises its level";
         status.obstacles.push(message.into());
     } else if facts.state.cluster_version.is_none() {
         // The cluster has just been bootstrapped, and its leader has not set a version yet.

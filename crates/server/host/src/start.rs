@@ -324,7 +324,7 @@ fn check_journal(
         (true, None) => "the chosen consensus needs a journal",
         (false, Some(_)) => "the chosen consensus uses no journal",
         (true, Some(_)) if published.mixed_version().is_some() => {
-            "a cluster that is open for etcd cannot use a journal"
+            "a mixed cluster cannot use a journal"
         }
         _ => return Ok(()),
     };

@@ -423,7 +423,7 @@ impl Parameters {
         } else if !self.faults.iter().any(|kind| DAMAGE.contains(kind)) {
             let requests = [FaultKind::Repair, FaultKind::Downgrade, FaultKind::Downgrade];
             self.faults.extend(requests.iter().filter(|_| random.permille(400)));
-            // A cluster that is reopened for etcd has only the newest release.
+            // A cluster that is made mixed has only the newest release.
             if !self.mixed_versions && random.permille(600) {
                 self.faults.retain(|kind| *kind != FaultKind::Downgrade);
                 self.faults.extend([FaultKind::Migrate; 3]);

@@ -57,10 +57,10 @@ impl fmt::Display for PeerProgram {
         match self {
             Self::Etcd([major, minor, patch]) => write!(f, "etcd {major}.{minor}.{patch}"),
             Self::Etcdd(MixedStatus { mixed_version: Some([major, minor, _]), .. }) => {
-                write!(f, "etcdd in a cluster that is open for etcd {major}.{minor}")
+                write!(f, "etcdd in a mixed cluster for etcd {major}.{minor}")
             }
             Self::Etcdd(MixedStatus { level, .. }) => {
-                write!(f, "etcdd in a closed cluster with command level {level}")
+                write!(f, "etcdd in an etcdd-only cluster with command level {level}")
             }
             Self::EtcddWithoutMixedMode => f.write_str("an etcdd that cannot run beside etcd"),
         }

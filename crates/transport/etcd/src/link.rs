@@ -33,7 +33,7 @@ const CONNECTIONS_MAX: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The error for an attempt to use etcd's protocol in an etcdd-only cluster.
-pub(crate) const NOT_MIXED: &str = "the cluster is closed for etcd";
+pub(crate) const NOT_MIXED: &str = "the cluster is etcdd-only";
 
 pub(crate) type EtcdLocal = links::LocalMember<EtcdDialer>;
 pub(crate) type EtcdLink = links::PeerLink<EtcdDialer>;

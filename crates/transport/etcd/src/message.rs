@@ -79,7 +79,7 @@ pub(crate) fn from_frame(
         _ if lane_of(kind).is_none() => Err(UNEXPECTED_KIND),
         _ if is_joint => Err("etcd cannot apply a ConfChangeV2"),
         MessageType::MsgApp if message.index() < floor.0 => {
-            Err("the append begins before the cluster was opened for etcd")
+            Err("the append begins before the cluster became mixed")
         }
         MessageType::MsgProp | MessageType::MsgReadIndex if message.entries.is_empty() => {
             Err("a proposal or read request without entries stops etcd")

@@ -171,7 +171,7 @@ impl ApplyContext<'_> {
             }
             // These have no effect in etcd either.
             CommandOp::ReadUsers(_) | CommandOp::TestDowngrade(_) => Ok(Outcome::Done),
-            // Check the level again, because the cluster may have been reopened for etcd since the
+            // Check the level again, because the cluster may have been made mixed since the
             // command was proposed.
             CommandOp::SetRegistry(encoded_registry) if self.level >= Level::REGISTRY => {
                 self.set_registry(encoded_registry)
@@ -233,7 +233,7 @@ impl ApplyContext<'_> {
         command: &Command,
         version_text: &str,
     ) -> Result<Result<Outcome, Refusal>, Fault> {
-        // The cluster was reopened for etcd after its leader proposed this level. Raising the level
+        // The cluster was made mixed after its leader proposed this level. Raising the level
         // now would lock etcd out again.
         if command.id == ETCDD_ONLY_ID
             && self.level < Level::MIGRATION
@@ -306,7 +306,7 @@ impl ApplyContext<'_> {
         command: &Command,
         change: Encoded<'_, LimitChange>,
     ) -> Result<Result<Outcome, Refusal>, Fault> {
-        // The cluster may have been reopened for etcd since the command was proposed.
+        // The cluster may have been made mixed since the command was proposed.
         let change = change.decode().filter(|_| self.level >= Level::LIMITS);
         let Some(change) = change else { return Ok(Err(Refusal::Unsupported)) };
         let user = command.header.as_ref().map_or("", |header| &header.username);

@@ -110,7 +110,7 @@ impl ApplyContext<'_> {
     /// Stores or removes lease checkpoints. `command_id` is the command's `ID` field.
     pub(crate) fn checkpoint(&mut self, command_id: u64, request: &LeaseCheckpointRequest) {
         // This command is valid only in a cluster without etcd members, but the cluster was
-        // reopened for etcd after it was proposed. So ignore it. To its proposer, this looks like a
+        // made mixed after it was proposed. So ignore it. To its proposer, this looks like a
         // lost proposal.
         if command_id == ETCDD_ONLY_ID && self.level < Level::MIGRATION {
             return;

@@ -138,7 +138,7 @@ pub enum CommandOp<'a> {
 pub enum ClusterTransition {
     /// Finishes the migration: from then on, only etcdd can be a member.
     Finish,
-    /// Reopens the cluster, so that etcd of this version can be a member.
+    /// Makes the cluster mixed, so that etcd of this version can be a member.
     Reopen(Version),
 }
 

@@ -23,7 +23,7 @@ use crate::published::Published;
 use crate::records::members::MemberChange;
 
 /// The suffix of every [`Forbidden`] message.
-const REMEDY: &str = "the cluster is open for etcd: run `etcdctl migrate finish` when all members \
+const REMEDY: &str = "the cluster is mixed: run `etcdctl migrate finish` when all members \
     run etcdd";
 
 /// Why a member of a mixed cluster rejects a request instead of proposing it.

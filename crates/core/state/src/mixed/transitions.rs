@@ -91,7 +91,7 @@ impl Published {
         version.map(Some).ok_or_else(|| damaged(CLUSTER, "the origin cannot be read"))
     }
 
-    /// Lists the reasons why the cluster cannot be reopened for etcd of this version, as messages
+    /// Lists the reasons why the cluster cannot be made mixed for etcd of this version, as messages
     /// for the operator.
     ///
     /// # Errors
@@ -197,7 +197,7 @@ pub(super) fn can_etcd_parse(url: &str, version: Version) -> bool {
     }
 }
 
-/// The state that determines whether a cluster can be reopened for etcd. It is borrowed from the
+/// The state that determines whether a cluster can be made mixed. It is borrowed from the
 /// published state or from the apply context.
 struct ReopenCheck<'a> {
     view: &'a dyn View,
@@ -220,7 +220,7 @@ impl ReopenCheck<'_> {
         }
         if let Some(Version { major, minor, .. }) = self.mixed_version {
             blockers.push(format!(
-                "the cluster is open for etcd {major}.{minor}: run `etcdctl migrate finish` first"
+                "the cluster is mixed (etcd {major}.{minor}): run `etcdctl migrate finish` first"
             ));
         } else if self.level < Level::MIGRATION {
             blockers.push(format!(

@@ -30,8 +30,8 @@ pub(super) const FIRST_WITHOUT_V2: Version = Version::etcd(6);
 /// From this version on, etcd refuses to update a directory.
 const FIRST_WITHOUT_DIRECTORY_UPDATES: Version = Version::etcd(5);
 
-/// The largest v2 store with which an etcdd-only cluster can be reopened for etcd (made mixed
-/// again). The store's JSON is several times as large, and a snapshot message is limited to 64 MiB.
+/// The largest v2 store with which an etcdd-only cluster can be made mixed. The store's JSON is
+/// several times as large, and a snapshot message is limited to 64 MiB.
 const REOPEN_BYTES_MAX: u64 = 8 << 20;
 
 /// The client data in etcd's v2 store.
@@ -133,7 +133,7 @@ impl ApplyContext<'_> {
             if request.stored_bytes().is_none() {
                 return Ok(());
             }
-            let reason = "it is a write of the v2 API, and this member is not in an open cluster";
+            let reason = "it is a write of the v2 API, and this member is not in a mixed cluster";
             return Err(Halt::Incompatible { index: self.position.index, why: reason.into() });
         }
         if !is_refused_by_version(&request, self.batch.tables(), self.cluster_version)? {
@@ -173,7 +173,7 @@ impl ApplyContext<'_> {
         self.raise_v2_index(1)
     }
 
-    /// Prepares the v2 store for reopening the cluster, and drops its event history. A member that
+    /// Prepares the v2 store for a mixed cluster, and drops its event history. A member that
     /// loads a snapshot from etcd has no history, so it would differ from the others once the
     /// cluster is etcdd-only again.
     pub(super) fn prepare_v2_for_reopen(&mut self) -> Result<(), Fault> {

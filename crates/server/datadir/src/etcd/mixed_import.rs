@@ -48,7 +48,7 @@ const ONLY_ETCD_CAN_APPLY: &str = "only etcd can apply it, and it is not in the 
 /// The error text for a directory in which etcd has applied the `etcdctl migrate finish` entry,
 /// which makes the cluster etcdd-only. etcd treats that entry as a no-op, so it may have applied
 /// later entries differently from the other members.
-const MISSED_MIGRATION_FINISH: &str = "it has closed the cluster while this member ran etcd; \
+const MISSED_MIGRATION_FINISH: &str = "it has finished the migration while this member ran etcd; \
     remove this member, and add it again with etcdd and an empty directory";
 
 /// The import of one etcd member of a running cluster.

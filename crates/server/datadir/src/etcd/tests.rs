@@ -378,7 +378,7 @@ fn a_member_never_stays_in_mixed_mode_past_the_migrate_finish_entry() {
         let fixture =
             Fixture::new([&[version(minor), migrate_finish(&[1, 2, 3]), put("a")], &[], &[]]);
         let error = fixture.adopt(Ok(RUNNING)).unwrap_err().to_string();
-        assert!(error.contains("entry 5 ") && error.contains("has closed the cluster"), "{error}");
+        assert!(error.contains("entry 5 ") && error.contains("finished the migration"), "{error}");
         assert_eq!(DirOwner::of(&fixture.root), Ok(DirOwner::Etcd));
 
         // Every member rejected the first `finish`, which has the wrong member list. The second one

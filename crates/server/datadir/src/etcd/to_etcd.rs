@@ -178,7 +178,7 @@ impl<'a> EtcdExport<'a> {
             if entries::migration_command(&entry).is_none() {
                 return Ok(());
             }
-            let reason = "it closes or opens the cluster, and is not applied yet; start this \
+            let reason = "it finishes or begins a migration, and is not applied yet; start this \
                        member with etcdd, wait until it is ready, and stop it with SIGTERM";
             Err(entries::entry_error(&entry, log, reason))
         })

@@ -55,7 +55,7 @@ pub(crate) enum EtcdSnapshotError {
     #[error("its database has applied entry {file}, but its message names the earlier {message}")]
     AheadOfMessage { file: Index, message: Index },
     /// This is an etcdd-only cluster, which does not admit etcd members.
-    #[error("the cluster is closed; `etcdctl migrate reopen` opens it for etcd")]
+    #[error("the cluster is etcdd-only; `etcdctl migrate reopen` makes it mixed")]
     NotMixedCluster,
     #[error("its database cannot be read: {0}")]
     Database(#[from] bolt::Error),

@@ -188,7 +188,7 @@ impl SnapshotSender {
             ));
         }
         // The peer runs etcd. It can use only a state from a time when the cluster was mixed.
-        let not_mixed = || UnreadableSnapshot("it was taken while the cluster was closed".into());
+        let not_mixed = || UnreadableSnapshot("it was taken in an etcdd-only cluster".into());
         let state = state
             .filter(|state| ClusterPolicy::of(state).admitted_etcd.is_some())
             .ok_or_else(not_mixed)?;

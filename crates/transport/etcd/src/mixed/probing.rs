@@ -157,12 +157,12 @@ fn log_change(id: NodeId, previous: Option<PeerProgram>, server: PeerProgram) {
     if matches!(server, PeerProgram::Etcdd(status) if status.level == 0)
         && route == RouteKind::Incompatible
     {
-        info!("remote-peer-id" = %id, "a founder has not opened the cluster for etcd yet");
+        info!("remote-peer-id" = %id, "a bootstrap member is not in a mixed cluster yet");
     } else if route == RouteKind::Incompatible {
         error!(
             "remote-peer-id" = %id,
             "program" = %server,
-            "error" = "it cannot be a member of this open cluster, and nothing is exchanged with \
+            "error" = "it cannot be a member of this mixed cluster, and nothing is exchanged with \
                        it; if the cluster serves without it, remove it, and add it again with an \
                        empty data directory and an etcdd that can run beside etcd",
             "peer runs another program"

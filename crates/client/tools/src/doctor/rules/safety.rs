@@ -46,7 +46,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
         Ok(Some(version)) => {
             let summary = "the move from etcd is not finished";
             let advice = "replace the members that run etcd, and run `etcdctl migrate finish`";
-            let line = format!("the cluster is open for etcd {version}, which limits its features");
+            let line = format!("the cluster is mixed (etcd {version}), which limits its features");
             let finding = Finding::new(Check::MigrationUnfinished, Severity::Warning, summary);
             report
                 .findings

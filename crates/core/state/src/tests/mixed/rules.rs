@@ -44,7 +44,7 @@ fn commands_that_need_a_level_are_skipped_at_level_0_unless_the_cluster_is_mixed
     let write = v2_command(&set("/k", "v"));
     assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
     assert_eq!(open.run_from_etcd(write), Err(Refusal::Unsupported));
-    // A command that was proposed just before the cluster was reopened for etcd must not halt any
+    // A command that was proposed just before the cluster was made mixed must not halt any
     // member.
     assert_eq!(mixed(4).run(auth_enable()), Err(Refusal::Unsupported));
 }
