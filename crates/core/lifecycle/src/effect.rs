@@ -49,8 +49,7 @@ pub enum Effect {
     // 3. Open the data.
     /// Inspect the data directory without changing it, and report [`Event::Inspected`].
     Inspect,
-    /// Replace the engine with a copy that a majority of the voters confirms. First report
-    /// [`Event::OlderPeerFound`] if that applies to a peer in `--initial-cluster`.
+    /// Replace the engine with a copy that a majority of the voters confirms.
     Repair,
     /// Open the engine and the Raft log, and report [`Event::Opened`].
     Open,

@@ -7,7 +7,7 @@
 //! 2. Ask the peers whether the member may start. The tables in [`force`](crate::force) and
 //!    [`fencing`](crate::fencing) apply here.
 //! 3. Inspect the directory, and convert, repair or open what it has. A peer of an older release
-//!    stops the start.
+//!    stops a start that has not changed the data.
 //! 4. Without data: find the cluster to bootstrap or to join.
 //! 5. Without data: create the engine and the log.
 //! 6. Run the node, serve the peers, and wait until the member has joined.
@@ -104,6 +104,10 @@ pub struct Lifecycle {
     is_repairing: bool,
     /// Whether this start has repaired the member.
     is_repaired: bool,
+    /// Whether a peer of an older release stops this start. That holds only while the data is
+    /// unchanged, so a running member that restarts itself to repair or rejoin is never stopped. A
+    /// forced start removes all peers, so their releases do not matter.
+    checks_releases: bool,
     /// Whether this start reloads the state from the journal, because the engine was corrupt.
     is_reloaded: bool,
     /// The number of consecutive polls that found no leader, and the running member's IDs.
@@ -170,6 +174,7 @@ impl Lifecycle {
             needs_corruption_check: flags.initial_corrupt_check,
             is_repairing: false,
             is_repaired: false,
+            checks_releases: !flags.force_new,
             is_reloaded: false,
             leaderless_polls: None,
             force_plan: None,
@@ -264,6 +269,7 @@ impl Lifecycle {
     fn track_effect(&mut self, effect: &Effect) {
         self.is_repairing = *effect == Effect::Repair;
         self.is_repaired |= self.is_repairing;
+        self.checks_releases &= !matches!(effect, Effect::Repair | Effect::SetAside(_));
         self.contents.has_log |= matches!(effect, Effect::Bootstrap(_) | Effect::Run(_));
         let wait = match effect {
             Effect::BeginConversion | Effect::Convert(_) => WaitReason::Conversion,
@@ -385,8 +391,7 @@ impl Lifecycle {
         // the peers to query.
         let distrusts_peers = log.is_bootstrap_only()
             && (log.hard_state.term == log.last.term || self.has_bootstrapped());
-        // A forced start removes all peers, so their releases do not matter.
-        let check = (!self.flags.force_new).then_some(Effect::FindOlderPeer(log.identity.cluster));
+        let check = self.checks_releases.then_some(Effect::FindOlderPeer(log.identity.cluster));
         check.into_iter().chain(self.restart(distrusts_peers)).collect()
     }
 
@@ -431,9 +436,7 @@ impl Lifecycle {
             // A missing response is normal here, because the other bootstrap members may not be
             // running yet.
             None => Ok(vec![Effect::Probe(initial.peers(), Some(cluster), PeerPatience::Brief)]),
-            Some(_) => {
-                Ok(vec![Effect::ProbeReleases(initial.peers(), Some(cluster), PeerPatience::Brief)])
-            }
+            Some(_) => Ok(vec![self.probe(initial.peers(), Some(cluster), PeerPatience::Brief)]),
         }
     }
 
@@ -465,13 +468,14 @@ impl Lifecycle {
                 let initial = InitialCluster { identity, members: membership.members };
                 let peers = initial.peers();
                 self.stage = StartStage::Joining(initial);
-                Ok(vec![Effect::ProbeReleases(
-                    peers,
-                    Some(identity.cluster),
-                    PeerPatience::Extended,
-                )])
+                Ok(vec![self.probe(peers, Some(identity.cluster), PeerPatience::Extended)])
             }
         }
+    }
+
+    fn probe(&self, peers: Vec<Member>, id: Option<ClusterId>, patience: PeerPatience) -> Effect {
+        let effect = if self.checks_releases { Effect::ProbeReleases } else { Effect::Probe };
+        effect(peers, id, patience)
     }
 
     fn on_probed(&mut self, peers: Vec<ProbedPeer>) -> StartDecision {

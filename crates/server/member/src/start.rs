@@ -165,7 +165,7 @@ impl StartupDriver<'_> {
 
             // 3. Open the data.
             Effect::Inspect => self.on_disk(|_, ctx| files::inspect(ctx)).await?,
-            Effect::Repair => repair::run(ctx, port.take_sockets().await?).await?,
+            Effect::Repair => repair::run(ctx, port.take_sockets().await?).await.map(done)?,
             Effect::Open => self.on_disk(StartupStorage::open).await?,
             Effect::FindOlderPeer(cluster) => {
                 let storage = Arc::clone(&self.storage);

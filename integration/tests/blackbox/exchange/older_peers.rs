@@ -4,7 +4,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::{fs, thread};
+use std::thread;
 
 use integration::{WAIT_MAX, eventually};
 use parking_lot::Mutex;
@@ -52,15 +52,6 @@ fn only_an_older_release_among_the_members_of_the_same_cluster_stops_a_start() {
             member.terminate();
         }
     }
-
-    // A repair would replace the engine, so the refusal comes first.
-    responses.lock().0 = id;
-    let engine = member.data_dir.join("member/lsm");
-    fs::remove_dir_all(&engine).expect("the engine exists");
-    member.add_flag(format!("--initial-cluster={},old={url}", member.initial_cluster_entry()));
-    member.add_flag("--auto-repair".to_owned());
-    member.fail_to_start(&[&url, "upgrade all members to 0.1.5 first"]);
-    assert!(!engine.exists());
 }
 
 /// Serves the responses over HTTP/1.1 until the tests end, and returns the URL.

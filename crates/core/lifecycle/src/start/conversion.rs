@@ -23,9 +23,7 @@ impl Lifecycle {
 
     pub(super) fn on_etcd_peers_listed(&mut self, members: Vec<Member>) -> Vec<Effect> {
         self.stage = StartStage::Converting(Vec::new(), String::new());
-        // A forced start removes all peers, so their releases do not matter.
-        let probe = if self.flags.force_new { Effect::Probe } else { Effect::ProbeReleases };
-        vec![probe(members, None, PeerPatience::Brief)]
+        vec![self.probe(members, None, PeerPatience::Brief)]
     }
 
     /// Converts an etcd data directory, or probes the peers again. Like a member without a quorum,

@@ -279,3 +279,15 @@ fn a_peer_of_an_older_release_stops_a_restart_unless_it_is_forced() {
     let found = Event::OlderPeerFound("http://2".into());
     assert_eq!(machine.next(found), refused(StartRefusal::OlderPeer("http://2".into())));
 }
+
+#[test]
+fn a_repaired_member_does_not_look_for_older_peers() {
+    let flags = StartFlags { auto_repair: true, ..StartFlags::default() };
+    let contents = DataDirContents { has_log: true, ..DataDirContents::default() };
+    let (mut machine, effect) = inspected(flags, DataDirKind::Etcdd(contents));
+    assert_eq!([effect, machine.next(Event::Done)], [Effect::Repair, Effect::Open]);
+    let last = Position { term: Term(2), index: Index(9) };
+    let hard_state = HardState { term: last.term, ..HardState::default() };
+    let log = LogSummary { identity: IDENTITY, start: Position::default(), last, hard_state };
+    assert!(matches!(machine.next(Event::Opened(log)), Effect::Run(_)));
+}

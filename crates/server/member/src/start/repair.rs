@@ -3,38 +3,35 @@
 
 use std::sync::Arc;
 
-use config::{Config, Error};
+use config::Error;
 use datadir::DataDir;
 use host::OfflineRepairDriver;
-use lifecycle::{Event, PeerPatience};
+use lifecycle::PeerPatience;
 use listen::BoundSockets;
 use raftlog::{Identity, Marker, Opened};
-use state::Member;
 use tracing::info;
 
-use super::older_peers;
 use crate::context::{MemberContext, run_blocking};
 use crate::peer_client;
 use crate::serving::{serve_peer_urls, start_peer_thread};
 use crate::timelines;
 
 /// The advice for a damaged member of a mixed cluster, which may have both etcd and etcdd members.
-const MIXED_CLUSTER_REMEDY: &str = "a mixed cluster has no repairs, so replace this member: \
-     remove it, and add it again with an empty data directory";
+const MIXED_CLUSTER_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
+     this member: remove it, and add it again with an empty data directory";
 
-/// Replaces the engine with a verified copy, unless a peer runs an older release. The peer sockets
-/// are closed when this returns.
+/// Replaces the engine with a verified copy. The peer sockets are closed when this returns.
 pub(crate) async fn run(
     ctx: &Arc<MemberContext>,
     peer_listeners: BoundSockets,
-) -> Result<Event, Error> {
+) -> Result<(), Error> {
     // Keep the log open until the end, because its lock keeps other processes out.
-    let mut log = run_blocking(ctx, MemberContext::open_log).await?;
-    let cluster = Some(log.identity.cluster);
-    if let Some(url) = older_peers::find(ctx, &other_members(&ctx.config), cluster).await {
-        return Ok(Event::OlderPeerFound(url));
-    }
-    run_blocking::<_, Error>(ctx, |ctx| Ok(ctx.data.create(&ctx.chosen.stores)?)).await?;
+    let mut log = run_blocking::<_, Error>(ctx, |ctx| {
+        let log = ctx.open_log()?;
+        ctx.data.create(&ctx.chosen.stores)?;
+        Ok(log)
+    })
+    .await?;
     let local_id = log.identity.node;
     info!("local-member-id" = %local_id, "starting a repair");
     let copy = fetch_copy(ctx, peer_listeners, log.identity).await;
@@ -53,7 +50,7 @@ pub(crate) async fn run(
     })
     .await?;
     info!("local-member-id" = %local_id, "repaired local member");
-    Ok(Event::Done)
+    Ok(())
 }
 
 /// Fetches a verified copy, and returns its log position. Fails if an earlier start has blocked
@@ -82,19 +79,16 @@ async fn fetch_copy(
     })
 }
 
-/// Returns the peers in `--initial-cluster`, because this member cannot read its own engine.
-fn other_members(config: &Config) -> Vec<Member> {
-    let cluster = &config.cluster;
-    let mut others =
-        datadir::etcd::bootstrap_members(&cluster.initial_members, &cluster.initial_token);
-    others.retain(|member| member.name != config.name);
-    others
-}
-
-/// Fails if a member in `--initial-cluster` belongs to a mixed cluster. Peers that the flag does
-/// not list reject the repair themselves.
+/// Fails if a member in `--initial-cluster` belongs to a mixed cluster. The peers are probed
+/// because this member cannot read its own engine. Peers that the flag does not list reject the
+/// repair themselves.
 async fn check_etcdd_only(ctx: &MemberContext, identity: Identity) -> Result<(), Error> {
-    let others = other_members(&ctx.config);
+    let config = &ctx.config;
+    let mut others = datadir::etcd::bootstrap_members(
+        &config.cluster.initial_members,
+        &config.cluster.initial_token,
+    );
+    others.retain(|member| member.name != config.name);
     let others =
         peer_client::probe(others, Some(identity.cluster), PeerPatience::Brief, ctx.dialer()).await;
     let Some(mixed) = others.iter().find(|other| other.is_in_mixed_cluster()) else {
