@@ -61,6 +61,7 @@ pub enum EnrolmentError {
 
 /// The options of a certificate request.
 #[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
 pub struct EnrolmentOptions {
     /// The secret of a join token. It is needed if the cluster does not know the machine yet.
     pub token_secret: Option<String>,
