@@ -166,7 +166,8 @@ impl PriorAccess {
             true => format!("Revoked {credentials}."),
             false => format!(
                 "Warning: the cluster has not confirmed that it revokes {credentials}; check that \
-                 `etcdctl autopilot status` and `token list` on another machine list neither"
+                 `etcdctl autopilot status` and `token list` on another machine list neither, \
+                 and end a listed token with `token revoke`"
             ),
         };
         text += "\nIf that machine was ever a voter, it had the CA keys, which grant root access. \
