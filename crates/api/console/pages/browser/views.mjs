@@ -94,7 +94,7 @@ export const etcd = {
     session.expect(/status of 501.*api\/(events|top|quotas)$/);
     assert.deepEqual(await tour(page), ALL_VIEWS);
     await follow(page, "Events");
-    await see(page, "Not available: events need etcdd");
+    await see(page, "Not available: events need a member that runs etcdd");
 
     await follow(page, "Keys");
     await seeRows(page, ["/etcd/", "/etcd/a/", "/etcd/b"]);
