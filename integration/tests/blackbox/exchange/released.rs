@@ -126,7 +126,8 @@ fn the_backups_and_the_ledger_of_release_0_1_5_are_continued() {
     let target = cluster.path().join("backups");
     let target = target.to_str().expect("the path is text");
     check_hash(&etcdctl, 4, 3_697_443_389);
-    let saved = etcdctl.run(&["backup", "save", target]);
+    // The fixture ages, so a full backup must not be due for a century.
+    let saved = etcdctl.run(&["backup", "save", target, "--full-every=36500d"]);
     assert!(saved.starts_with("Saved backup 3:") && saved.contains("changes"), "{saved}");
     for number in ["--number=2", "--number=3"] {
         etcdctl.run(&["backup", "verify", target, number]);
