@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use consensus::{Body, Message};
-use units::{Entry, EntryKind, Term};
+use units::{Entry, EntryKind, Index, Position, Term};
 
 use crate::disk_budget::{LogDiskBudget, disk_bytes};
 
@@ -41,7 +41,9 @@ pub(crate) struct LogAdmission {
     old_term_bytes_left: usize,
     /// What is left of the last [`Event::LogRoom`](crate::Event::LogRoom). An entry that does not
     /// fit would block the log, and with it this member's votes.
-    pub(crate) log_room_bytes: u64,
+    log_room_bytes: u64,
+    /// The end of the log at the last report of its room, if the whole log was persisted then.
+    persisted_end: Option<Position>,
 }
 
 impl LogAdmission {
@@ -54,6 +56,7 @@ impl LogAdmission {
             has_dropped_entries: false,
             old_term_bytes_left: OLD_TERM_BYTES_MAX,
             log_room_bytes: u64::MAX,
+            persisted_end: None,
         }
     }
 
@@ -76,6 +79,17 @@ impl LogAdmission {
         if intake == Intake::Open {
             self.old_term_bytes_left = OLD_TERM_BYTES_MAX;
         }
+    }
+
+    /// Takes a measurement of the log's room. `last` is the end of the log, which is durable up to
+    /// `persisted`.
+    ///
+    /// A measurement misses the entries that were still on their way to the disk. So it may raise
+    /// the room only if the whole log was already persisted when the previous one arrived.
+    pub(crate) fn set_log_room(&mut self, bytes: u64, last: Position, persisted: Index) {
+        let is_complete = self.persisted_end == Some(last);
+        self.log_room_bytes = if is_complete { bytes } else { bytes.min(self.log_room_bytes) };
+        self.persisted_end = (persisted >= last.index).then_some(last);
     }
 
     /// Removes the entries that must not enter the log from a peer's message. Returns `None` if the
@@ -161,4 +175,28 @@ impl LogAdmission {
 
 fn is_command((kind, _): &(EntryKind, Bytes)) -> bool {
     *kind == EntryKind::Normal
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    #[test]
+    fn a_measurement_that_may_miss_an_accepted_entry_does_not_raise_the_room() {
+        let data = vec![0; 600].into();
+        let entry = Entry { kind: EntryKind::Normal, term: Term(1), index: Index(2), data };
+        let end = |index| Position { term: Term(1), index: Index(index) };
+        let mut admission = LogAdmission::open();
+        let mut admits_after_measuring = |last, persisted| {
+            admission.set_log_room(1_000, end(last), Index(persisted));
+            admission.try_admit_entry(&entry, Some(Term(2)))
+        };
+        assert!(admits_after_measuring(1, 1));
+        assert!(!admits_after_measuring(2, 1));
+        // This measurement may have been taken just before the entry was persisted.
+        assert!(!admits_after_measuring(2, 2));
+        assert!(admits_after_measuring(2, 2));
+    }
 }

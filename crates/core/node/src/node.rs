@@ -212,7 +212,7 @@ impl Node {
             Event::FreeSpace { bytes, spare_bytes } => self.set_free_space(bytes, spare_bytes),
             Event::HastenElection { by } => self.consensus.hasten_election(self.now, by),
             Event::Intake(intake) => self.set_intake(intake),
-            Event::LogRoom { bytes } => self.admission.log_room_bytes = bytes,
+            Event::LogRoom { bytes } => self.set_log_room(bytes),
             Event::PeerDown { peer } => self.handle_peer_down(peer),
             Event::Persisted { ticket } => self.consensus.persisted(self.now, ticket),
             Event::Propose { ticket, command, priority, required_term: term } => {
@@ -749,6 +749,11 @@ impl Node {
     fn finish_reads(&mut self) {
         let done = self.reads.take_ready(self.applied_index);
         self.effects.extend(done.into_iter().map(|ticket| Effect::ReadDone { ticket }));
+    }
+
+    fn set_log_room(&mut self, bytes: u64) {
+        let status = self.consensus.status();
+        self.admission.set_log_room(bytes, status.last, status.persisted);
     }
 
     fn set_free_space(&mut self, bytes: u64, spare_bytes: u64) {
