@@ -15,8 +15,8 @@ use super::Lifecycle;
 use crate::peer_versions::{ConversionPeers, ProbeOutcome, ProbedPeer};
 use crate::{
     ConversionStatus, DataDirContents, DataDirKind, Effect, Event, ExitAction, FailureCause,
-    InitialCluster, LogSummary, Membership, PeerPatience, RepairMarker, StartFlags, StartRecord,
-    StartRefusal, StopReason, WaitReason,
+    InitialCluster, LogSummary, Membership, PeerPatience, RepairMarker, SetAsideReason, StartFlags,
+    StartRecord, StartRefusal, StopReason, WaitReason,
 };
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(7) };
@@ -60,6 +60,12 @@ fn awaiting_member_list(flags: StartFlags) -> Lifecycle {
     let effect = machine.next(Event::InitialClusterResolved(origin));
     assert!(matches!(effect, Effect::FetchMembers(_)), "{effect:?}");
     machine
+}
+
+fn used_log() -> LogSummary {
+    let last = Position { term: Term(2), index: Index(9) };
+    let hard_state = HardState { term: last.term, ..HardState::default() };
+    LogSummary { identity: IDENTITY, start: Position::default(), last, hard_state }
 }
 
 fn refused(refusal: StartRefusal) -> Effect {
@@ -267,10 +273,7 @@ fn a_peer_of_an_older_release_stops_a_restart_unless_it_is_forced() {
         let flags = StartFlags { force_new, ..StartFlags::default() };
         let (mut machine, effect) = inspected(flags, DataDirKind::Etcdd(contents));
         assert_eq!(effect, Effect::Open);
-        let last = Position { term: Term(2), index: Index(9) };
-        let hard_state = HardState { term: last.term, ..HardState::default() };
-        let log = LogSummary { identity: IDENTITY, start: Position::default(), last, hard_state };
-        let effect = machine.next(Event::Opened(log));
+        let effect = machine.next(Event::Opened(used_log()));
         (machine, effect)
     };
     assert!(matches!(opened(true).1, Effect::Run(_)));
@@ -286,8 +289,18 @@ fn a_repaired_member_does_not_look_for_older_peers() {
     let contents = DataDirContents { has_log: true, ..DataDirContents::default() };
     let (mut machine, effect) = inspected(flags, DataDirKind::Etcdd(contents));
     assert_eq!([effect, machine.next(Event::Done)], [Effect::Repair, Effect::Open]);
-    let last = Position { term: Term(2), index: Index(9) };
-    let hard_state = HardState { term: last.term, ..HardState::default() };
-    let log = LogSummary { identity: IDENTITY, start: Position::default(), last, hard_state };
-    assert!(matches!(machine.next(Event::Opened(log)), Effect::Run(_)));
+    assert!(matches!(machine.next(Event::Opened(used_log())), Effect::Run(_)));
+}
+
+#[test]
+fn a_member_that_has_set_its_data_aside_does_not_look_for_older_peers() {
+    let flags = StartFlags { autopilot: true, ..StartFlags::default() };
+    let contents = DataDirContents { has_engine: true, has_log: true, repair_marker: None };
+    let (mut machine, _) = inspected(flags, DataDirKind::Etcdd(contents.clone()));
+    let unused =
+        LogSummary { last: Position::default(), hard_state: HardState::default(), ..used_log() };
+    let set_aside = Effect::SetAside(SetAsideReason::Unused);
+    assert_eq!(effects(&mut machine, Event::Opened(unused)), [set_aside, Effect::Inspect]);
+    assert_eq!(machine.next(Event::Inspected(DataDirKind::Etcdd(contents))), Effect::Open);
+    assert!(matches!(machine.next(Event::Opened(used_log())), Effect::Run(_)));
 }

@@ -24,8 +24,8 @@ pub(super) fn from_refusal(refusal: StartRefusal, ctx: &MemberContext) -> Error 
         }
         StartRefusal::OlderPeer(url) => Error::Bootstrap(format!(
             "the member at {url} runs an etcdd release before 0.1.5, which cannot be in a cluster \
-             with this one; the data is unchanged: upgrade all members to 0.1.5 first, or stop all \
-             members, and start them with this release; if it is no longer a member, stop it"
+             with this one; upgrade all members to 0.1.5 first, or stop all members, and start \
+             them with this release; if it is no longer a member, stop it"
         )),
         StartRefusal::RegistryLost => Error::Bootstrap(
             "the data directory was written by etcd or its etcdutl, so revoked certificates would \
