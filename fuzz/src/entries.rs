@@ -122,11 +122,11 @@ pub(crate) fn check_entries(input: &[u8]) -> bool {
             return false;
         }
     }
-    let revision = machine.published().keys.revision();
+    let revision = machine.published().snapshot.revision();
     drop(machine);
     let machine =
         ReplicatedState::open(backend, CONFIG).expect("the machine reads what it has written");
-    assert_eq!(machine.published().keys.revision(), revision);
+    assert_eq!(machine.published().snapshot.revision(), revision);
     true
 }
 

@@ -32,7 +32,7 @@ impl ReadOnlyStore {
         let header = ResponseHeader {
             cluster_id: copy.identity.map_or(0, |identity| identity.cluster.0),
             member_id: copy.identity.map_or(0, |identity| identity.node.0),
-            revision: published.keys.revision().0,
+            revision: published.snapshot.revision().0,
             raft_term: published.applied.term.0,
         };
         let source = source.to_owned();

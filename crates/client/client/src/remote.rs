@@ -50,7 +50,7 @@ impl Client {
     /// caller has no token, members may authenticate it as the common name in this client's TLS
     /// certificate.** A proxy must therefore create its client with [`Client::for_proxy`].
     ///
-    /// The [guide](crate::guide) describes timeouts and streams.
+    /// `docs/guide/rust-client.md` describes timeouts and streams.
     #[must_use]
     pub fn remote(&self) -> Services {
         self.remote_with(self.timeout, None)

@@ -238,7 +238,7 @@ impl MemberView {
             identity,
             members: Arc::clone(&state.members),
             applied: state.applied,
-            revision: state.keys.revision().0,
+            revision: state.snapshot.revision().0,
             last: state.applied,
             timeline: Arc::clone(state.timeline()),
             is_mixed: state.mixed_version().is_some(),

@@ -199,7 +199,7 @@ impl BucketSource {
             if result.is_ok() { Step::Next } else { Step::Stop }
         };
         let scan = |table, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step| {
-            let view = published.keys.view();
+            let view = published.snapshot.view();
             let unbounded = (Bound::Unbounded, Bound::Unbounded);
             view.scan(table, unbounded, Direction::Ascending, Projection::Records, visit)
         };
@@ -224,7 +224,7 @@ impl BucketSource {
                     _ = visit_record(crate::tables::REGISTRY, &retained.encode_to_vec());
                 }
             }
-            Self::Versions => published.keys.each_stored(&mut visit_record)?,
+            Self::Versions => published.snapshot.each_stored(&mut visit_record)?,
             Self::Computed(compute) => {
                 let mut pairs = compute(published);
                 pairs.sort_unstable();
@@ -271,7 +271,7 @@ fn meta(published: &Published) -> KeyValuePairs {
         (STORAGE_VERSION.to_vec(), format!("{version}").into_bytes()),
         (TERM.to_vec(), published.applied.term.0.to_be_bytes().to_vec()),
     ];
-    let store = published.keys.store();
+    let store = published.snapshot.store();
     for (name, revision) in
         [(SCHEDULED_COMPACT_REV, store.compacted), (FINISHED_COMPACT_REV, store.finished)]
     {

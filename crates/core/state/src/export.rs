@@ -53,7 +53,7 @@ impl StateExport {
     /// dropped.
     #[must_use]
     pub fn new(published: &Published) -> Self {
-        Self::of_view(published.keys.view().clone())
+        Self::of_view(published.snapshot.view().clone())
     }
 
     pub(crate) fn of_view(view: Arc<dyn View>) -> Self {

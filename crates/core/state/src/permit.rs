@@ -47,7 +47,7 @@ pub fn range(
 /// Fails if the storage engine does. The inner error means that the caller lacks permission for a
 /// comparison or an operation.
 pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> PermissionResult {
-    let view = published.keys.view();
+    let view = published.snapshot.view();
     let mut writers = LeaseWriterCache::default();
     into_permission_result(
         PermissionChecker::new(&published.auth, caller, &**view, &mut writers).check_txn(request),
@@ -67,7 +67,7 @@ pub fn lease(
     id: LeaseId,
 ) -> Result<Result<LeasePermit, Refusal>, Fault> {
     let auth = &published.auth;
-    let view = published.keys.view();
+    let view = published.snapshot.view();
     let mut writers = LeaseWriterCache::default();
     let result = into_permission_result(
         PermissionChecker::new(auth, caller, &**view, &mut writers).check_lease(access, id),

@@ -31,8 +31,9 @@ use crate::records::{backups, quota};
 /// never changes.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// A view of the keys at one revision, from which all other tables can be read too.
-    pub keys: KeyView,
+    /// A view of the keys at one revision, from which all other tables can be read too. It is not a
+    /// snapshot in Raft's sense.
+    pub snapshot: KeyView,
     /// The last applied entry.
     pub applied: Position,
     /// The voters and learners after that entry.
@@ -65,10 +66,10 @@ pub struct Published {
 impl Published {
     /// Returns whether the first change in `revision` deletes a key that was attached to `lease`.
     pub fn deletes_leased_key(&self, revision: Revision, lease: LeaseId) -> Result<bool, Fault> {
-        let reader = self.keys.reader();
+        let reader = self.snapshot.reader();
         let first = RevisionKey::first(revision);
         let mut key = None;
-        self.keys.each_change(first..=first, &mut |change| {
+        self.snapshot.each_change(first..=first, &mut |change| {
             key = Some(change.key().to_vec());
             Step::Stop
         })?;
@@ -105,7 +106,7 @@ impl Published {
     /// Returns whether clients have stored anything: keys, leases, users, roles or limits.
     #[must_use]
     pub fn has_client_data(&self) -> bool {
-        self.keys.revision().0 > 1
+        self.snapshot.revision().0 > 1
             || self.leases > 0
             || self.auth.users().chain(self.auth.roles()).next().is_some()
             || self.v2.is_used
@@ -197,7 +198,7 @@ impl Published {
     ///
     /// Fails if the storage engine does.
     pub fn backup_ledger(&self) -> Result<BackupLedger, Fault> {
-        backups::read(&**self.keys.view())
+        backups::read(&**self.snapshot.view())
     }
 
     /// Returns the registry. Published states share the `Arc` until it changes.
@@ -243,21 +244,21 @@ impl Published {
     #[must_use]
     pub fn is_counted(&self, request: &UsageRequest) -> bool {
         let interval = Interval::new(request.key.clone(), request.range_end.clone());
-        let is_newest = request.revision <= 0 || request.revision == self.keys.revision().0;
+        let is_newest = request.revision <= 0 || request.revision == self.snapshot.revision().0;
         is_newest && self.limits.usage(&interval).is_some()
     }
 
     /// Returns the same state, read through another view of the engine.
     #[must_use]
     pub fn with_view(&self, view: Arc<dyn View>) -> Self {
-        let keys = KeyView::new(view, Arc::clone(self.keys.store()));
-        Self { keys, ..self.clone() }
+        let snapshot = KeyView::new(view, Arc::clone(self.snapshot.store()));
+        Self { snapshot, ..self.clone() }
     }
 
     /// Returns whether a compaction is still in progress.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
-        let store = self.keys.store();
+        let store = self.snapshot.store();
         store.finished < store.compacted
     }
 
@@ -266,7 +267,7 @@ impl Published {
     /// progress.
     #[must_use]
     pub fn size(&self) -> u64 {
-        quota::size(self.keys.store(), self.leases, self.v2)
+        quota::size(self.snapshot.store(), self.leases, self.v2)
     }
 
     /// Returns the index and size of the v2 store. This does not read the engine.
@@ -281,7 +282,7 @@ impl Published {
     ///
     /// Fails if the storage engine does.
     pub fn v2(&self) -> Result<v2store::Store<'_>, Fault> {
-        v2store::Store::open(&**self.keys.view())
+        v2store::Store::open(&**self.snapshot.view())
     }
 }
 

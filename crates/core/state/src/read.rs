@@ -34,7 +34,7 @@ pub fn range(
     published: &Published,
     request: &RangeRequest,
 ) -> Result<Result<RangeResponse, Refusal>, Fault> {
-    crate::queries::range::range(&published.keys.reader(), request)
+    crate::queries::range::range(&published.snapshot.reader(), request)
 }
 
 /// Returns the number of keys in a key range, and their total size.
@@ -47,7 +47,7 @@ pub fn usage(
     published: &Published,
     request: &UsageRequest,
 ) -> Result<Result<UsageResponse, Refusal>, Fault> {
-    let reader = published.keys.reader();
+    let reader = published.snapshot.reader();
     let interval = Interval::new(request.key.clone(), request.range_end.clone());
     let Usage { keys, bytes, estimated } = match reader.resolve(Revision(request.revision)) {
         Ok(revision) => {
@@ -87,7 +87,7 @@ pub fn txn_within(
     request: &TxnRequest,
     budget: ReadBudget,
 ) -> Result<Result<Option<TxnResponse>, Refusal>, Fault> {
-    let reader = published.keys.reader();
+    let reader = published.snapshot.reader();
     if !is_within_budget(budget, &reader, request)? {
         return Ok(Ok(None));
     }
@@ -98,7 +98,7 @@ pub fn txn_within(
 /// not read the engine.
 #[must_use]
 pub fn response_bytes_max(published: &Published, request: &TxnRequest) -> u64 {
-    published.keys.size().saturating_mul(crate::apply::txn::response_size_factor(request))
+    published.snapshot.size().saturating_mul(crate::apply::txn::response_size_factor(request))
 }
 
 /// Estimates the size of the records in the response to a write transaction, if it ran on this
@@ -114,7 +114,7 @@ pub fn estimate_response_bytes(
     request: &TxnRequest,
     budget: ReadBudget,
 ) -> Result<Option<usize>, Fault> {
-    let reader = published.keys.reader();
+    let reader = published.snapshot.reader();
     let fits = is_within_budget(budget, &reader, request)?;
     fits.then(|| crate::apply::txn::estimate_response_bytes(&reader, request)).transpose()
 }
@@ -161,7 +161,7 @@ pub fn hash_kv(
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     if revision.0 == V2_PROBE_REVISION && published.v2.is_used {
         return Ok(Ok(HashKvResponse {
-            header: header(published.keys.revision()),
+            header: header(published.snapshot.revision()),
             hash_revision: published.v2.index.cast_signed(),
             ..HashKvResponse::default()
         }));
@@ -169,7 +169,7 @@ pub fn hash_kv(
     if published.uses_legacy_hash() {
         return legacy_hash_kv(published, revision);
     }
-    Ok(hash_response(published, published.keys.reader().hash(HashScope::Revision(revision))?))
+    Ok(hash_response(published, published.snapshot.reader().hash(HashScope::Revision(revision))?))
 }
 
 /// Like [`hash_kv`], but reads only what has changed since the previous call with this cache.
@@ -183,7 +183,7 @@ pub fn cached_hash_kv(
     cache: &mut HashCache,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     // The cache returns `None` for revisions that older releases hash differently.
-    match cache.hash(&published.keys.reader(), revision)? {
+    match cache.hash(&published.snapshot.reader(), revision)? {
         Some(hash) => Ok(hash_response(published, Ok(hash))),
         None => hash_kv(published, revision),
     }
@@ -203,7 +203,7 @@ pub fn legacy_hash_kv(
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     Ok(hash_response(
         published,
-        published.keys.reader().former_hash(HashScope::Revision(revision))?,
+        published.snapshot.reader().former_hash(HashScope::Revision(revision))?,
     ))
 }
 
@@ -215,7 +215,7 @@ fn hash_response(
     hash: Result<mvcc::Hash, mvcc::Refused>,
 ) -> Result<HashKvResponse, Refusal> {
     hash.map_err(Refusal::from).map(|hash| HashKvResponse {
-        header: header(published.keys.revision()),
+        header: header(published.snapshot.revision()),
         hash: hash.hash,
         compact_revision: hash.compacted.0,
         hash_revision: hash.revision.0,
@@ -235,13 +235,14 @@ fn hash_response(
 ///
 /// Fails if the storage engine does. The inner error means that the newest revision cannot be read.
 pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
-    let keyspace = match published.keys.reader().former_hash(HashScope::Revision(Revision(0)))? {
-        Ok(hash) => hash,
-        Err(refused) => return Ok(Err(refused.into())),
-    };
+    let keyspace =
+        match published.snapshot.reader().former_hash(HashScope::Revision(Revision(0)))? {
+            Ok(hash) => hash,
+            Err(refused) => return Ok(Err(refused.into())),
+        };
     let mut crc = Crc32c::new();
     crc.update(&keyspace.hash.to_be_bytes());
-    crc.update(&published.keys.compacted().0.to_be_bytes());
+    crc.update(&published.snapshot.compacted().0.to_be_bytes());
     for table in STATE_TABLES {
         // Older releases lack the tables that were added later, and must get the same hash while
         // those tables are empty. So the name of such a table is hashed only if it has a record.
@@ -249,7 +250,7 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
         if !is_name_pending {
             crc.update(table.name.as_bytes());
         }
-        tables::for_each_record(published.keys.view().as_ref(), table, &mut |key, value| {
+        tables::for_each_record(published.snapshot.view().as_ref(), table, &mut |key, value| {
             if mem::take(&mut is_name_pending) {
                 crc.update(table.name.as_bytes());
             }
@@ -281,10 +282,10 @@ pub fn hash_compaction(
     published: &Published,
     previous: Revision,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
-    let to = published.keys.compacted();
+    let to = published.snapshot.compacted();
     Ok(hash_response(
         published,
-        published.keys.reader().hash(HashScope::BeforeCompaction { former: previous, to })?,
+        published.snapshot.reader().hash(HashScope::BeforeCompaction { former: previous, to })?,
     ))
 }
 
@@ -295,7 +296,7 @@ pub fn hash_compaction(
 /// Fails if the storage engine does.
 pub fn lease_keys(published: &Published, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
     let mut keys = Vec::new();
-    tables::for_each_attached_key(published.keys.view().as_ref(), id, &[], &mut |key| {
+    tables::for_each_attached_key(published.snapshot.view().as_ref(), id, &[], &mut |key| {
         keys.push(Bytes::copy_from_slice(key));
         Step::Next
     })?;

@@ -34,7 +34,7 @@ use crate::refusal::Refusal;
 ///
 /// Fails if the storage engine does. The inner error means that the user lacks permission.
 pub fn permit(published: &Published, user: &str) -> Result<Result<(), Refusal>, Fault> {
-    check_user(&published.auth, &**published.keys.view(), user)
+    check_user(&published.auth, &**published.snapshot.view(), user)
 }
 
 pub(crate) fn check_user(

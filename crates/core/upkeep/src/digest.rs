@@ -47,14 +47,14 @@ impl Digest {
             file: "the keyspace".into(),
             what: format!("its newest revision cannot be read: {refusal}"),
         })?;
-        let revision = state.keys.revision();
+        let revision = state.snapshot.revision();
         let mut served = 0;
         let walk = Walk {
             order: Direction::Ascending,
             projection: Projection::Records,
             ahead: READ_AHEAD,
         };
-        state.keys.reader().scan(&Interval::all(), revision, walk, &mut |record| {
+        state.snapshot.reader().scan(&Interval::all(), revision, walk, &mut |record| {
             served = crc32c::crc32c_append(served, record.bytes());
             ControlFlow::Continue(())
         })?;

@@ -125,7 +125,7 @@ impl UpkeepFacts {
 /// Computes [`UpkeepFacts::has_keys`]. Returns true if the engine fails, so that no mismatch is
 /// ignored.
 fn has_keys(state: &Published) -> bool {
-    let result = state.keys.reader().retains_any_key(state.keys.revision());
+    let result = state.snapshot.reader().retains_any_key(state.snapshot.revision());
     result.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).unwrap_or(true)
 }
 

@@ -452,7 +452,7 @@ impl<S> EtcdMachine<S> {
             self.watch_hub.handle(started_at, watch::Event::Changed { changes: events });
         }
         if let Some(large_revision) = large_revision {
-            let keys = published.keys.clone();
+            let keys = published.snapshot.clone();
             self.watch_hub
                 .handle(started_at, watch::Event::ChangedLarge { summary: large_revision, keys });
         }
@@ -487,8 +487,8 @@ impl<S> EtcdMachine<S> {
     /// Publishes the state from a newly installed snapshot, and notifies watchers and upkeep.
     fn publish_snapshot(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let published = Arc::clone(self.machine.published());
-        let revision = published.keys.revision();
-        let compacted = published.keys.compacted();
+        let revision = published.snapshot.revision();
+        let compacted = published.snapshot.compacted();
         self.watch_hub.handle(context.time(), watch::Event::Restored { revision, compacted });
         // Any of the entries that the snapshot skips may have invalidated an auth token.
         context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;
@@ -517,7 +517,7 @@ impl<S> EtcdMachine<S> {
         }
         let published = Arc::clone(machine.published());
         self.machine = machine;
-        self.watch_hub.reset(published.keys.revision(), published.keys.compacted());
+        self.watch_hub.reset(published.snapshot.revision(), published.snapshot.compacted());
         // The replaced data may have contained a wrong password, so no existing auth token can be
         // trusted.
         context.execute(Effect::UpdateTokens(alloc::vec![TokenChange::AllEnded]))?;

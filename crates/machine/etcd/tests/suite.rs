@@ -156,7 +156,8 @@ impl Subject for InMemoryMember {
         let published = Arc::clone(machine.published());
         let progress_every = Duration::from_secs(600);
         let watch_config = watch::Config { ring_bytes_max: 1 << 10, progress_every, seed: 0 };
-        let hub = Hub::new(watch_config, published.keys.revision(), published.keys.compacted());
+        let hub =
+            Hub::new(watch_config, published.snapshot.revision(), published.snapshot.compacted());
         self.published.replace(Some(published));
         EtcdMachine::new(machine, hub, COMPACTION_BUDGET)
     }

@@ -187,7 +187,7 @@ impl ApiContext {
     /// Returns a response header with the latest revision that is readable on this member.
     pub(crate) fn header(&self) -> ResponseHeader {
         let published = self.keyspace.published();
-        let revision = published.keys.revision().0;
+        let revision = published.snapshot.revision().0;
         ResponseHeader { revision, ..self.header_at(&published) }
     }
 

@@ -61,7 +61,7 @@ impl Pilot {
             peer_urls,
             cluster: self.handle.identity().cluster.0,
             timeline: Timeline::clone(state.timeline()),
-            revision: state.keys.revision().0,
+            revision: state.snapshot.revision().0,
             has_leader: self.has_leader(),
             forks: self.runtime.timelines.forks.lock().clone(),
         }

@@ -12,9 +12,8 @@
 //!
 //! If the whole cluster is stopped, a conversion translates the log entries. In a mixed cluster,
 //! where etcd and etcdd run together, the other members keep running, so the entries must stay
-//! unchanged. [`adopt`] and
-//! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of such
-//! a cluster.
+//! unchanged. [`adopt()`] and [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place)
+//! convert one member of such a cluster.
 //!
 //! # Design notes
 //!

@@ -36,7 +36,7 @@ pub fn data_extent(
         Vec::new()
     };
     Ok(DataExtent {
-        revision: state.keys.revision().0,
+        revision: state.snapshot.revision().0,
         unapplied_writes,
         last_term,
         term_at_index: entries_at_index.first().map(|entry| entry.term),

@@ -124,7 +124,7 @@ impl MemberHandle {
         }
     }
 
-    /// Whether this member's data must not be served: see [`Published::out_of_service`].
+    /// Whether this member's data must not be served: see [`state::Published::out_of_service`].
     #[must_use]
     pub fn is_out_of_service(&self) -> bool {
         self.member.latest.is_out_of_service()

@@ -65,7 +65,7 @@ fn log_restored_state(latest: &LatestState, published: &Published) {
         log_capabilities(version);
         info!("cluster-version" = short_version(version), "set cluster version from store");
     }
-    let store = published.keys.store();
+    let store = published.snapshot.store();
     if store.finished.0 > 0 {
         info!(
             "meta-bucket-name-key" = "finishedCompactRev",
@@ -73,7 +73,7 @@ fn log_restored_state(latest: &LatestState, published: &Published) {
             "restored last compact revision"
         );
     }
-    info!("current-rev" = published.keys.revision().0, "kvstore restored");
+    info!("current-rev" = published.snapshot.revision().0, "kvstore restored");
     if published.is_compacting() {
         info!("scheduled-compact-revision" = store.compacted.0, "resume scheduled compaction");
     }

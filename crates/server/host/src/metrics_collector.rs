@@ -126,8 +126,8 @@ impl MetricsCollector {
         let quota = quota.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         page.add("etcd_server_quota_backend_bytes", &[], quota);
         page.add("etcd_mvcc_db_open_read_transactions", &[], self.reads.running_reads());
-        page.add("etcd_debugging_mvcc_current_revision", &[], published.keys.revision().0);
-        page.add("etcd_debugging_mvcc_compact_revision", &[], published.keys.compacted().0);
+        page.add("etcd_debugging_mvcc_current_revision", &[], published.snapshot.revision().0);
+        page.add("etcd_debugging_mvcc_compact_revision", &[], published.snapshot.compacted().0);
     }
 
     fn add_memory(&self, page: &mut Page) {
@@ -190,7 +190,7 @@ impl MetricsCollector {
 
     async fn add_key_count(&self, page: &mut Page) {
         let key_count = self.reads.read(|published| {
-            let reader = published.keys.reader();
+            let reader = published.snapshot.reader();
             reader.count(&Interval::all(), reader.newest())
         });
         if let Ok(Ok(keys)) = timeout(WAIT_MAX, key_count).await {

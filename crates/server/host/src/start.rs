@@ -182,7 +182,7 @@ fn launch(
     let mut node = Node::new(node, start, consensus_machine);
     pipeline::load_retained_entries(&mut node, &opened, published.applied.index)?;
     let node = configure_node(node, clock, &config, identity.node, &published);
-    let hub = Hub::new(config.watch, published.keys.revision(), published.keys.compacted());
+    let hub = Hub::new(config.watch, published.snapshot.revision(), published.snapshot.compacted());
     let stores = SharedStores::new(backend, opened.log.reader(), Arc::clone(&pace));
     let orderer = Orderer::new(node).batch_applies_after(APPLY_BATCHING_AFTER);
     let metered_log =

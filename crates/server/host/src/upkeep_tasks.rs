@@ -217,7 +217,7 @@ impl UpkeepTasks {
         // hashes waits only until the request timeout.
         let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);
         let hash_result = self.reads.read(move |state| {
-            hash(&pace.paced_state(state, priority), revision.min(state.keys.revision()))
+            hash(&pace.paced_state(state, priority), revision.min(state.snapshot.revision()))
         });
         let hash_result = hash_result.await??;
         // If the member has stopped, the scan may have been cut short, and the hash is wrong.
@@ -250,7 +250,7 @@ fn hash_with_index_check(
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     let mut hash_result = legacy_hash_kv(state, revision)?;
     if let Ok(hash_result) = &mut hash_result
-        && !state.keys.reader().heads_match_history()?
+        && !state.snapshot.reader().heads_match_history()?
     {
         tracing::warn!("the index of current keys differs from the history");
         hash_result.hash = !hash_result.hash;

@@ -111,7 +111,7 @@ impl TimeRecorder {
     }
 
     fn sample(&self, second: i64) -> TimeSample {
-        TimeSample::new(second, self.handle.keyspace().peek(|state| state.keys.revision().0))
+        TimeSample::new(second, self.handle.keyspace().peek(|state| state.snapshot.revision().0))
     }
 
     /// Adds a sample. After a restore or a forced start, drops the samples of revisions that the

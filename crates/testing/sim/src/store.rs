@@ -82,7 +82,7 @@ impl MemberStore {
     }
 
     pub(crate) fn revision(&self) -> Revision {
-        self.published().keys.revision()
+        self.published().snapshot.revision()
     }
 
     /// Returns the range of readable revisions.
@@ -183,13 +183,13 @@ impl MemberStore {
         // few events is too large to load, so that it is read lazily.
         let request =
             ReadRequest { bytes_max: 1 << 10, revision_bytes_max: 300, ..request.clone() };
-        or_stop(request.read(&self.published().keys))
+        or_stop(request.read(&self.published().snapshot))
     }
 
     /// Completes a lazy watch response with its events from the engine. Returns `None` if they are
     /// compacted.
     pub(crate) fn load_events(&self, pending: &PendingResponse) -> Result<Option<Response>, Fault> {
-        pending.load(&self.published().keys)
+        pending.load(&self.published().snapshot)
     }
 
     /// Returns the key's record before the event, for watchers that request `prev_kv`.
@@ -198,7 +198,7 @@ impl MemberStore {
         revision: Revision,
         event: &mvcc::Event,
     ) -> Result<Option<Bytes>, MemberStop> {
-        or_stop(self.published().keys.previous(revision, event))
+        or_stop(self.published().snapshot.previous(revision, event))
     }
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn all_events(
             read_bytes_max: 0,
             revision_bytes_max: usize::MAX,
         };
-        let read = applied.published.keys.select(*revision, *revision, selection);
+        let read = applied.published.snapshot.select(*revision, *revision, selection);
         events.extend(or_stop(read)?.0);
     }
     Ok(events)
@@ -224,13 +224,13 @@ pub(crate) fn all_events(
 
 /// Returns the range of revisions that are readable in a state.
 pub(crate) fn revision_range(published: &Published) -> RevisionRange {
-    let keys = &published.keys;
+    let keys = &published.snapshot;
     RevisionRange { newest: keys.revision().0, compacted: keys.compacted().0 }
 }
 
 /// The last finished compaction and the size of the stored data; `None` while a compaction runs.
 pub(crate) fn settled_size(published: &Published) -> Option<(Revision, u64)> {
-    let compacted = published.keys.compacted();
+    let compacted = published.snapshot.compacted();
     (!published.is_compacting()).then(|| (compacted, published.size()))
 }
 
@@ -257,7 +257,7 @@ pub(crate) fn load(
 /// readable revision, the keys that the oldest one changed, and all tables that do not contain
 /// keys. Compaction progress is excluded, because it differs between members.
 pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
-    let reader = published.keys.reader();
+    let reader = published.snapshot.reader();
     let newest = reader.newest();
     let oldest = reader.compacted().max(Revision(1));
     let mut hasher = TraceHasher::new();
@@ -274,12 +274,12 @@ pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
     // A compaction retains the tombstones at its revision, but no range and no hash reveals them.
     // Each key counts once, because the compaction removes all but its last version in that
     // revision.
-    let changes = or_stop(published.keys.changes(oldest, oldest, usize::MAX))?;
+    let changes = or_stop(published.snapshot.changes(oldest, oldest, usize::MAX))?;
     let events = changes.iter().flat_map(|it| &it.events);
     for key in events.map(|event| &event.key[..]).collect::<BTreeSet<_>>() {
         hasher.add(key);
     }
-    let view = published.keys.view();
+    let view = published.snapshot.view();
     for table in TABLES.iter().filter(|table| !mvcc::KEY_TABLES.contains(table)) {
         add_table(&mut hasher, &**view, *table)?;
     }

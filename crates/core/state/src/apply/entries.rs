@@ -279,7 +279,7 @@ pub fn predict_members(
     learners_max: usize,
 ) -> Arc<Members> {
     if let Some(change) = MemberChange::of_entry(entry) {
-        let mut scratch = Group::new(&published.keys, Heads::new());
+        let mut scratch = Group::new(&published.snapshot, Heads::new());
         let state = (&mut members, &mut Arc::default());
         let limit = learner_limit(published.level, published.cluster_version, learners_max);
         _ = apply_change(change, state, scratch.tables_mut(), limit);

@@ -55,7 +55,7 @@ impl Published {
         if self.mixed_version.is_some() {
             return Ok(Ok(Level::FIRST));
         }
-        let view = &**self.keys.view();
+        let view = &**self.snapshot.view();
         let auth = &self.auth;
         let user = command.header.as_ref().map_or("", |header| &header.username);
         if auth.is_enabled()

@@ -63,7 +63,7 @@ pub enum OwnCommand {
     /// Changes the [`Limits`](crate::Limits), and requires the `root` role. Its refusals are
     /// [`Refusal::LimitNotFound`] and [`Refusal::LimitOutOfBounds`].
     ChangeLimits(LimitChange),
-    /// Adds the random identity of a backup to the [`BackupLedger`](recovery::BackupLedger).
+    /// Adds the random identity of a backup to the [ledger](recovery::ledger).
     RecordBackup(u64),
     /// Stores the [origin](crate::Published::origin) of a cluster that has just become etcdd-only.
     RecordOrigin(Version),

@@ -58,7 +58,7 @@ pub fn dump_for_etcd<E>(
     let version = published.cluster_version;
     let storage_version =
         version.filter(|version| *version >= Version::etcd(6)).map(encode_version);
-    let downgrade = published.keys.view().get(tables::CLUSTER, DOWNGRADE)?;
+    let downgrade = published.snapshot.view().get(tables::CLUSTER, DOWNGRADE)?;
     let cluster_records = [(CLUSTER_VERSION, version.map(encode_version)), (DOWNGRADE, downgrade)];
     let mut bucket = "";
     dump(published, &mut |item| {

@@ -148,9 +148,9 @@ impl ReplicatedState {
             mixed_version,
             out_of_service,
             floor: read_floor(&*view)?,
-            keys: KeyView::open(view)?,
+            snapshot: KeyView::open(view)?,
         });
-        let compaction = Compaction::pending(published.keys.store());
+        let compaction = Compaction::pending(published.snapshot.store());
         let lease_writers = LeaseWriterCache::default();
         let heads = Heads::new();
         let mut machine = Self {
@@ -169,7 +169,7 @@ impl ReplicatedState {
         if !unfinished.is_empty() {
             let UnfinishedCommand { changes, continuation } =
                 UnfinishedCommand::decode(unfinished)?;
-            let batch = Group::resume(&machine.published.keys, changes);
+            let batch = Group::resume(&machine.published.snapshot, changes);
             machine.run_batch(Time::ZERO, batch, None, |cx| {
                 check_level(target_level(&continuation), config.level)?;
                 cx.finish_command(&continuation)?;
@@ -269,7 +269,7 @@ impl ReplicatedState {
     ///
     /// Returns a [`Halt`] if the member must stop.
     pub fn leave_service(&mut self, now: Time, reason: String) -> Result<(), Halt> {
-        let batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
+        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
         let result = self.run_batch(now, batch, None, |cx| {
             cx.leave_service(reason);
             Ok(Some(BatchResults::default()))
@@ -287,7 +287,7 @@ impl ReplicatedState {
         if !self.published.is_undecided() {
             return Ok(());
         }
-        let batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
+        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
         self.run_batch(now, batch, None, |cx| {
             cx.bootstrap_as_mixed(version)?;
             Ok(Some(BatchResults::default()))
@@ -308,7 +308,7 @@ impl ReplicatedState {
     ) -> Result<AppliedBatch, Halt> {
         let applied = self.published.applied.index;
         let unapplied = &entries[entries.partition_point(|entry| entry.index <= applied)..];
-        let batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
+        let batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
         self.run_batch(now, batch, after_chunk, |cx| {
             (!unapplied.is_empty())
                 .then(|| cx.apply_entries(unapplied, is_awaited, on_incompatible))
@@ -354,7 +354,7 @@ impl ReplicatedState {
             self.backend.write(writes)?;
             self.published = Arc::new(Published {
                 // Take the view after the write, so that it contains the whole batch.
-                keys: KeyView::new(self.backend.view(), Arc::new(store)),
+                snapshot: KeyView::new(self.backend.view(), Arc::new(store)),
                 applied,
                 conf_state,
                 members,
@@ -402,11 +402,11 @@ impl ReplicatedState {
     /// Fails if the storage engine does. The member must then stop.
     pub fn compaction_step(&mut self, budget: Budget) -> Result<Option<CompactionProgress>, Fault> {
         let pending = self.compaction.take();
-        let pending = pending.or_else(|| Compaction::pending(self.published.keys.store()));
+        let pending = pending.or_else(|| Compaction::pending(self.published.snapshot.store()));
         let Some(mut compaction) = pending else {
             return Ok(None);
         };
-        let mut batch = Group::new(&self.published.keys, mem::take(&mut self.heads));
+        let mut batch = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
         let done = compaction.step(&mut batch, budget)?;
         let finished = done.then_some(compaction.to());
         self.compaction = (!done).then_some(compaction);
@@ -414,8 +414,8 @@ impl ReplicatedState {
         let (writes, store, heads) = batch.finish();
         self.backend.write(writes)?;
         self.heads = heads;
-        let keys = KeyView::new(self.backend.view(), Arc::new(store));
-        self.published = Arc::new(Published { keys, ..Published::clone(&self.published) });
+        let snapshot = KeyView::new(self.backend.view(), Arc::new(store));
+        self.published = Arc::new(Published { snapshot, ..Published::clone(&self.published) });
         Ok(Some(CompactionProgress { published: self.published.clone(), finished, dropped }))
     }
 
@@ -449,7 +449,7 @@ impl ReplicatedState {
     /// term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
         let mut commands = self.due_lease_commands(now);
-        let keyspace = &self.published.keys;
+        let keyspace = &self.published.snapshot;
         let is_leader = self.is_primary();
         commands.extend(
             self.compactor

@@ -65,7 +65,7 @@ impl Published {
     /// Fails if the storage engine does. The inner error is the refusal that applying the command
     /// would return.
     pub fn precheck(&self, command: &Command) -> Result<Result<(), Refusal>, Fault> {
-        let view = &**self.keys.view();
+        let view = &**self.snapshot.view();
         let operation = CommandOp::of(command);
         if let Err(refusal) = check_alarms(&self.alarms, operation) {
             return Ok(Err(refusal));
@@ -74,7 +74,9 @@ impl Published {
             return Ok(Err(refusal));
         }
         Ok(match operation {
-            CommandOp::Txn(txn) => checked_operations(&self.keys.reader(), view, txn)?.map(drop),
+            CommandOp::Txn(txn) => {
+                checked_operations(&self.snapshot.reader(), view, txn)?.map(drop)
+            }
             CommandOp::ChangeUsers(grant @ GrantPermission(_)) => {
                 apply_to_auth(&mut Auth::clone(&self.auth), grant).map(drop).map_err(Refusal::from)
             }

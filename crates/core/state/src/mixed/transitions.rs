@@ -86,7 +86,7 @@ impl Published {
     ///
     /// Fails if the storage engine does.
     pub fn origin(&self) -> Result<Option<Version>, Fault> {
-        let Some(text) = self.keys.view().get(CLUSTER, ORIGIN)? else { return Ok(None) };
+        let Some(text) = self.snapshot.view().get(CLUSTER, ORIGIN)? else { return Ok(None) };
         let version = str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
         version.map(Some).ok_or_else(|| damaged(CLUSTER, "the origin cannot be read"))
     }
@@ -99,7 +99,7 @@ impl Published {
     /// Fails if the storage engine does.
     pub fn obstacles_to_reopen(&self, version: Version) -> Result<Vec<String>, Fault> {
         let check = ReopenCheck {
-            view: &**self.keys.view(),
+            view: &**self.snapshot.view(),
             members: &self.members,
             alarms: &self.alarms,
             auth: &self.auth,
@@ -121,7 +121,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Applies a command built by [`finish`] or [`reopen`].
+    /// Applies a command built by [`ClusterTransition::command`].
     pub(crate) fn apply_transition(
         &mut self,
         command: &Command,

@@ -71,7 +71,7 @@ impl Published {
         if self.mixed_version.is_none() {
             return Ok(V2Content::default());
         }
-        Ok(V2Content { nodes: self.v2()?.nodes()?, index: read_index(&**self.keys.view())? })
+        Ok(V2Content { nodes: self.v2()?.nodes()?, index: read_index(&**self.snapshot.view())? })
     }
 }
 

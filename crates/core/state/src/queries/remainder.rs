@@ -59,7 +59,7 @@ impl RangeRemainder {
         bytes_max: usize,
         join_parallel: JoinParallel,
     ) -> Result<Result<RangeFragment, Refusal>, Fault> {
-        let reader = published.keys.reader();
+        let reader = published.snapshot.reader();
         let first = match split_key(&reader, request) {
             Some(split_key) => read_halves(&reader, request, split_key, bytes_max, join_parallel)?,
             None => range_first_fragment(&reader, request, bytes_max)?,
@@ -71,7 +71,7 @@ impl RangeRemainder {
         let (records, bytes, more) =
             RangeQuery::new(&request).measure(&reader, Revision(request.revision))?;
         let trailer = RangeResponse { more, count, ..RangeResponse::default() };
-        let key_view = published.keys.clone();
+        let key_view = published.snapshot.clone();
         let bytes = bytes + trailer.encoded_len();
         let rest = Box::new(Self { key_view, request, trailer, records, bytes });
         Ok(Ok((RangeResponse { header, kvs, ..RangeResponse::default() }, Some(rest))))
@@ -94,7 +94,7 @@ impl RangeRemainder {
         if budget.keys.is_none() && request.sort_target == i32::from(SortTarget::Key) {
             return Ok(Self::start(published, request, budget.bytes, join_parallel)?.map(Some));
         }
-        let result = range_in_budget(&published.keys.reader(), request, budget)?;
+        let result = range_in_budget(&published.snapshot.reader(), request, budget)?;
         Ok(result.map(|result| result.map(|response| (response, None))))
     }
 

@@ -93,7 +93,7 @@ impl ChunkedRange {
         published: &Published,
         budget: ReadBudget,
     ) -> Result<Result<Option<Self>, Refusal>, Fault> {
-        let reader = published.keys.reader();
+        let reader = published.snapshot.reader();
         let request = self.request.clone();
         let sorted_range = read_sorted_range(&reader, &request, budget)?;
         let start_revision = Some(reader.newest());
@@ -143,7 +143,7 @@ impl ChunkedRange {
         if mem::replace(&mut self.is_finished, true) {
             return Ok(Ok(None));
         }
-        let reader = published.keys.reader();
+        let reader = published.snapshot.reader();
         if self.request.count_only {
             return Ok(range(&reader, &self.request)?.map(Some));
         }

@@ -82,7 +82,7 @@ fn applied_in_groups(group: usize) -> World {
 fn a_crash_at_any_batch_boundary_neither_skips_nor_repeats_an_entry() {
     let mut uninterrupted = applied_in_groups(usize::MAX);
     uninterrupted.finish_compaction();
-    let expected = contents(uninterrupted.published().keys.view().as_ref());
+    let expected = contents(uninterrupted.published().snapshot.view().as_ref());
     for group in [1, 2, 3, 5] {
         let batches = applied_in_groups(group).disk.unsynced();
         for survivors in 0..=batches {
@@ -91,7 +91,7 @@ fn a_crash_at_any_batch_boundary_neither_skips_nor_repeats_an_entry() {
             let mut world = applied_in_groups(group).restart(survivors);
             assert_eq!(world.published().applied.index.0, world.log.len() as u64);
             world.finish_compaction();
-            let found = contents(world.published().keys.view().as_ref());
+            let found = contents(world.published().snapshot.view().as_ref());
             assert_eq!(found, expected, "groups of {group}, {survivors} batches left");
         }
     }
@@ -127,7 +127,7 @@ fn installing_an_export_yields_an_identical_state() {
     world.put("later", "");
     let backend = MemBackend::open(&MemDisk::new()).expect("the disk is new");
     backend.replace(&mut export).expect("no faults");
-    assert_eq!(contents(backend.view().as_ref()), contents(published.keys.view().as_ref()));
+    assert_eq!(contents(backend.view().as_ref()), contents(published.snapshot.view().as_ref()));
     let machine = ReplicatedState::open(alloc::sync::Arc::new(backend), CONFIG).expect("no faults");
     let other = machine.published();
     assert_eq!((other.applied, &other.members), (published.applied, &published.members));

@@ -75,7 +75,7 @@ fn write_random_history(world: &mut World, seed: u64) {
             0 | 1 => _ = world.txn(txn_of([op(delete(&key, &other))])).expect("it is valid"),
             2 => {
                 let to = world.revision() - random.i64(0..3);
-                if to > world.published().keys.compacted().0 {
+                if to > world.published().snapshot.compacted().0 {
                     world.compact(to).expect("the revision exists");
                 }
             }
@@ -93,7 +93,7 @@ fn write_random_history(world: &mut World, seed: u64) {
 }
 
 pub(super) fn assert_equal(one: &World, other: &World) {
-    let oldest = one.published().keys.compacted().0.max(1);
+    let oldest = one.published().snapshot.compacted().0.max(1);
     for revision in oldest - 1..=one.revision() + 1 {
         let request = RangeRequest { revision, ..range("k", "l") };
         assert_eq!(one.range(&request), other.range(&request));
@@ -170,7 +170,7 @@ fn a_long_key_is_loaded() {
     world.put(&long, "2");
     let copy = loaded(&dumped(&world)).expect("the file is valid");
     for (revision, value) in [(2, "1"), (3, "2")] {
-        let found = copy.published().keys.reader().get(long.as_bytes(), Revision(revision));
+        let found = copy.published().snapshot.reader().get(long.as_bytes(), Revision(revision));
         assert_eq!(found.expect("no faults").expect("the key exists").value(), value);
     }
 }

@@ -103,7 +103,7 @@ fn compactions_are_refused_or_scheduled_and_finish_in_the_background() {
     assert!(world.machine.has_compaction());
     assert_eq!(world.finish_compaction(), Some(Revision(4)));
     assert!(!world.machine.has_compaction());
-    assert_eq!(world.published().keys.store().finished, Revision(4));
+    assert_eq!(world.published().snapshot.store().finished, Revision(4));
 }
 
 #[test]

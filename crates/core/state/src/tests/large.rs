@@ -66,7 +66,7 @@ fn large_commands() -> [Command; 3] {
 fn comparable_state(published: &Published) -> impl PartialEq + core::fmt::Debug + use<> {
     let mut export = StateExport::new(published);
     let records = Vec::from_iter(core::iter::from_fn(|| export.next().expect("no faults")));
-    let newest = published.keys.revision();
+    let newest = published.snapshot.revision();
     let counts = [newest.0 - 1, newest.0].map(|revision| {
         let request = RangeRequest { revision, count_only: true, ..range("a", "z") };
         read::range(published, &request).expect("no faults").map(|response| response.count)
@@ -97,7 +97,7 @@ fn a_chunked_command_has_the_same_result_and_events() {
             read_bytes_max: 0,
             revision_bytes_max: usize::MAX,
         };
-        let read = in_chunks.published.keys.select(revision, revision, selection);
+        let read = in_chunks.published.snapshot.select(revision, revision, selection);
         assert_eq!(read, Ok((whole.events, revision)));
     }
 }
@@ -172,7 +172,7 @@ fn a_response_is_read_only_for_a_waiting_caller_and_only_up_to_the_limit() {
         let entry = other.command_entry(txn_command(txn));
         let applied = other.machine.apply(other.now, &[entry]).expect("no faults");
         assert!(applied.completions.is_empty(), "an answer was read");
-        assert_eq!(applied.published.keys.revision(), Revision(KEYS as i64 + 2));
+        assert_eq!(applied.published.snapshot.revision(), Revision(KEYS as i64 + 2));
         assert!(comparable_state(waiting.published()) == comparable_state(&applied.published));
     }
 }
@@ -182,7 +182,7 @@ fn prev_kvs_of_many_short_keys_are_predicted_to_exceed_the_limit() {
     let mut world = World::new();
     let puts = (0..RESPONSE_BYTES_MAX / 100).map(|number| op(put(&format!("k{number:05}"), "")));
     world.txn(txn_of(puts)).expect("they are put");
-    assert!(world.published().keys.size() < RESPONSE_BYTES_MAX as u64);
+    assert!(world.published().snapshot.size() < RESPONSE_BYTES_MAX as u64);
     let txn = txn_of([op(DeleteRangeRequest { prev_kv: true, ..delete("k", "l") })]);
     assert!(is_predicted_too_large(&world, &txn));
     assert_eq!(world.run(txn_command(txn)), Ok(Outcome::Done));

@@ -108,7 +108,8 @@ fn the_proposers_count_is_updated_with_later_changes() {
         }
         let published = world.published();
         let requested = PrefixQuota::new("a", None, Some(9));
-        let mut quota = published.limits().counted(&published.keys.reader(), &requested).unwrap();
+        let mut quota =
+            published.limits().counted(&published.snapshot.reader(), &requested).unwrap();
         assert_eq!((quota.keys, quota.bytes), (2, 14));
         quota.bytes += 100;
         for key in changed.iter().chain(&["a1", "b"]) {
@@ -191,7 +192,7 @@ fn a_dump_includes_limits_and_their_level_only_if_any_are_set() {
     assert!(buckets[META].contains(&(Bytes::from_static(STORAGE_VERSION), bytes("3.6.0+8"))));
     let copy = loaded(&buckets).unwrap();
     assert_eq!(copy.published().limits().list(), world.published().limits().list());
-    assert_eq!(needed_level(&**copy.published().keys.view()), Ok(Level::LIMITS));
+    assert_eq!(needed_level(&**copy.published().snapshot.view()), Ok(Level::LIMITS));
     compare(copy.published(), &file(&buckets)).unwrap();
     buckets.get_mut(LIMITS).unwrap()[0].1.truncate(3);
     assert!(loaded(&buckets).is_err());

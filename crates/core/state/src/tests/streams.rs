@@ -170,7 +170,7 @@ fn a_range_read_in_two_halves_equals_a_plain_range() {
         world.put(&format!("{number:04}"), &"v".repeat(if number < 1700 { 1 } else { 1000 }));
     }
     let keys = mvcc::Interval::new("0003".into(), "1795".into());
-    assert!(world.published().keys.reader().middle(&keys, 100..2000).is_some());
+    assert!(world.published().snapshot.reader().middle(&keys, 100..2000).is_some());
     // The first fragment ends in the first half, ends in the second half, or covers the whole
     // range.
     for bytes_max in [10_000, 100_000, usize::MAX] {

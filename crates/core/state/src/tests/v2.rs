@@ -44,7 +44,7 @@ fn run(world: &mut World, request: &Request) -> Result<Event, Rejection> {
 }
 
 fn records(machine: &ReplicatedState) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let view = machine.published().keys.view();
+    let view = machine.published().snapshot.view();
     let mut all = Vec::new();
     let read = crate::tables::for_each_record(&**view, v2store::TABLE, &mut |key, value| {
         all.push((key.to_vec(), value.to_vec()));

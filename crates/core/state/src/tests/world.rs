@@ -79,7 +79,7 @@ impl World {
     }
 
     pub(super) fn revision(&self) -> i64 {
-        self.published().keys.revision().0
+        self.published().snapshot.revision().0
     }
 
     pub(super) fn entry(&mut self, kind: EntryKind, data: Vec<u8>) -> Entry {

@@ -41,7 +41,7 @@ pub(super) struct LeaderPosition {
 
 impl LeaderPosition {
     pub(super) fn of(facts: &UpkeepFacts) -> Self {
-        let keys = &facts.state.keys;
+        let keys = &facts.state.snapshot;
         let replacements = facts.replacements;
         Self {
             revision: keys.revision().0,

@@ -71,7 +71,7 @@ impl CheckHasher {
                         Task::HashOfCompaction(revision)
                     } else {
                         // A corrupt member may have compacted beyond the leader's latest revision.
-                        Task::Hash(revision.max(facts.state.keys.compacted()))
+                        Task::Hash(revision.max(facts.state.snapshot.compacted()))
                     }))
                 }
                 HashPhase::AwaitingIndex(deadline) => {

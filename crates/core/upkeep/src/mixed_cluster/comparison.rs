@@ -167,7 +167,7 @@ impl PeerComparisons {
                 Ok(ReadingState(io.run(Task::ReportState)))
             }
             ReadingState(task) => io.result(*task)?.map(|_| {
-                let before = (facts.state.applied.index, facts.state.keys.revision().0);
+                let before = (facts.state.applied.index, facts.state.snapshot.revision().0);
                 if self.verified_index == Some(before.0) {
                     return self.end_round(io.now);
                 }
@@ -334,7 +334,7 @@ impl ComparisonRound {
 
     /// Flags the peers that are ahead of this member, and drops the hashes that cannot be compared.
     fn compare_revisions(&mut self, facts: &UpkeepFacts) {
-        let keys = &facts.state.keys;
+        let keys = &facts.state.snapshot;
         self.has_keys &= facts.has_keys;
         self.hashes.retain(|(id, report)| {
             if report.newest > keys.revision().0 {

@@ -398,7 +398,7 @@ impl KvService {
     async fn wait_for_compaction(&self, revision: Revision) -> Result<(), Status> {
         let _compaction_guard = self.shared.handle.pace().await_compaction();
         let mut published = self.shared.keyspace.watch_published();
-        let done = published.wait_for(|state| state.keys.store().finished >= revision);
+        let done = published.wait_for(|state| state.snapshot.store().finished >= revision);
         tokio::select! {
             done = done => done.map(|_| ()).map_err(|_| error::stopped()),
             _ = self.shared.handle.stopped() => Err(error::stopped()),

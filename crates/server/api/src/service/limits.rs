@@ -57,7 +57,7 @@ impl LimitsService {
             // proposing.
             let flow = self.shared.queues.flow(caller, "");
             let quota_with_usage = self.shared.read_fairly(flow, move |state| {
-                state.limits().counted(&state.keys.reader(), &quota).map(Ok)
+                state.limits().counted(&state.snapshot.reader(), &quota).map(Ok)
             });
             change = LimitChange::SetQuota(quota_with_usage.await?);
         }

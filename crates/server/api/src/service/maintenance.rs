@@ -150,7 +150,7 @@ impl MaintenanceService {
         let start = Instant::now();
         let hashed = self.shared.read(move |published| {
             let _permit = permit;
-            let revision = published.keys.revision().0;
+            let revision = published.snapshot.revision().0;
             // The pacer throttles the scan, so that hashing does not slow down other requests.
             Ok(read::hash_all(&pacer.awaited_state(published))?.map(|hash| (hash, revision)))
         });

@@ -293,7 +293,7 @@ impl WatchSession {
     /// before their state is published, and that state may also revoke a permission.
     async fn check_permissions_at(&mut self, revision: Revision) -> Result<(), Status> {
         let is_checkable =
-            |state: &Published| !state.auth.is_enabled() || state.keys.revision() >= revision;
+            |state: &Published| !state.auth.is_enabled() || state.snapshot.revision() >= revision;
         let is_current =
             |state: &Published| is_checkable(state) && !self.permissions.needs_check(&state.auth);
         if self.shared.keyspace.peek(is_current) {

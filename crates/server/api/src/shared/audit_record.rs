@@ -86,7 +86,7 @@ impl<'a> AuditRecord<'a> {
             // Resolve the user now, because the call may invalidate its own token.
             None => shared.identify_without_waiting(caller),
         };
-        let revision = || shared.keyspace.peek(|state| state.keys.revision().0);
+        let revision = || shared.keyspace.peek(|state| state.snapshot.revision().0);
         let revision_before = subject.revoked_lease.map_or(0, |_| revision());
         Box::new(Self {
             revision_before,
@@ -126,7 +126,7 @@ impl<'a> AuditRecord<'a> {
 
     fn record_success(&mut self, response: &dyn Any) {
         self.result = CallResult::Ok;
-        let current_revision = || self.shared.keyspace.peek(|state| state.keys.revision().0);
+        let current_revision = || self.shared.keyspace.peek(|state| state.snapshot.revision().0);
         self.revision =
             Some(header_of(response).map_or_else(current_revision, |header| header.revision));
         let subject = &mut self.subject;

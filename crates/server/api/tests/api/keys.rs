@@ -148,7 +148,7 @@ async fn a_physical_compaction_finishes_before_its_response() {
     let compact = |revision| CompactionRequest { revision, physical: true };
     let header = kv.compact(compact(3)).await.expect("compaction failed").into_inner().header;
     assert_eq!(header.expect("missing header").revision, 4);
-    let finished = server.handle.keyspace().published().keys.store().finished;
+    let finished = server.handle.keyspace().published().snapshot.store().finished;
     assert_eq!(finished.0, 3);
     assert_refused(kv.compact(compact(3)).await, Code::OutOfRange, COMPACTED_ERROR);
     let old = RangeRequest { revision: 2, ..get("a", "") };

@@ -34,7 +34,7 @@ async fn unlocking_passes_the_lock_to_the_next_waiter() {
     let second = lease(&server, 0x2f).await;
     let mut waiting = tokio::spawn(lock(server.lock(), second));
     // The second caller is waiting once its key exists.
-    server.wait_until("the second key", |state| state.keys.revision().0 == 3).await;
+    server.wait_until("the second key", |state| state.snapshot.revision().0 == 3).await;
     tokio::select! {
         biased;
         early = &mut waiting => panic!("the second caller should wait, but got {early:?}"),
@@ -52,9 +52,9 @@ async fn a_canceled_lock_call_leaves_no_key() {
     lock(server.lock(), first).await.expect("the lock is free");
     let second = lease(&server, 2).await;
     let waiting = tokio::spawn(lock(server.lock(), second));
-    server.wait_until("the second key", |state| state.keys.revision().0 == 3).await;
+    server.wait_until("the second key", |state| state.snapshot.revision().0 == 3).await;
     waiting.abort();
-    server.wait_until("the key's deletion", |state| state.keys.revision().0 == 4).await;
+    server.wait_until("the key's deletion", |state| state.snapshot.revision().0 == 4).await;
     let remaining =
         server.kv().range(get("l/", "l0")).await.expect("range failed").into_inner().kvs;
     assert_eq!(remaining.iter().map(|kv| &kv.key[..]).collect::<Vec<_>>(), [b"l/1"]);

@@ -286,7 +286,7 @@ impl BackupScheduler {
     /// Returns how long to delay an overdue backup, if that backup has to be a full one. The delay
     /// keeps full backups from running back to back.
     fn full_backup_delay(&self, newest: &Manifest) -> Option<Duration> {
-        let compacted = self.pilot.keyspace.data.peek(|state| state.keys.compacted()).0;
+        let compacted = self.pilot.keyspace.data.peek(|state| state.snapshot.compacted()).0;
         let pause = self.target_state.lock().full_backup_delay(
             self.started.elapsed(),
             newest.revision,

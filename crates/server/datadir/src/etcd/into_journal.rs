@@ -64,7 +64,7 @@ impl JournalRestore {
             let backend = file.load(&database, (stores, &target), on_progress)?;
             let machine = bootstrap_state(&backend, &database, &Members::default(), self.bump)?;
             let published = machine.published();
-            Ok((store_checkpoint(journal, published)?, published.keys.revision().0))
+            Ok((store_checkpoint(journal, published)?, published.snapshot.revision().0))
         })?;
         target.discard()?;
         match journal.create(ClusterId(random_id()), Some(checkpoint)) {

@@ -139,7 +139,7 @@ impl SnapshotSave {
         database::dump(&draft, published, safe_revision, on_progress)?;
         finish_file(&draft, &self.file)?;
         Ok(SavedSnapshot {
-            revision: published.keys.revision().0,
+            revision: published.snapshot.revision().0,
             index: published.applied.index.0,
         })
     }
@@ -149,7 +149,7 @@ impl SnapshotSave {
 pub(super) fn safe_revision_of(published: &Published) -> SafeRevision {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now_s = since_epoch.as_secs().cast_signed();
-    let saved = published.keys.revision().0;
+    let saved = published.snapshot.revision().0;
     SafeRevision { saved, safe: safe_revision::choose(now_s, saved, now_s) }
 }
 

@@ -238,7 +238,7 @@ fn a_round_trip_through_etcdd_preserves_version_vote_and_entries() {
             (versions, published.level),
             ((Some(etcd_version(5)), Some(etcd_version(5))), Level(0))
         );
-        assert_eq!(published.keys.revision(), Revision(3));
+        assert_eq!(published.snapshot.revision(), Revision(3));
         let names = published.members.current.values().map(|member| member.name.as_str());
         assert_eq!(names.collect::<Vec<_>>(), ["", "b", ""]);
         check_log_matches_engine(&fixture.open_log(), &published).unwrap();

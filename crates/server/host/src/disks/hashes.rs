@@ -176,7 +176,7 @@ impl CompactionHashes {
         let (hash, pending) = watch::channel(None);
         // Insert the entry before the compaction drops any version. A request for this revision
         // then waits for the hash, instead of reading the changed keyspace.
-        self.insert(published.keys.compacted(), pending);
+        self.insert(published.snapshot.compacted(), pending);
         let shutdown = Arc::clone(&self.shutdown);
         let stopping = Arc::clone(&shutdown);
         let published = self.pace.paced_state(published, move || {

@@ -63,7 +63,7 @@ impl ImageSnapshots {
         accepted_format: &str,
     ) -> Option<(Bytes, Snapshot)> {
         let format = self.format().filter(|format| *format == accepted_format)?;
-        let reader = state.keys.view().read_image()?;
+        let reader = state.snapshot.view().read_image()?;
         let header = encode_header(format, reader.bytes(), header);
         Some((header, Box::new(ImageChunks { reader, images: Arc::clone(self) })))
     }

@@ -125,7 +125,7 @@ impl Pace {
         published: &Published,
         priority: impl Fn() -> Option<Priority> + Send + Sync + 'static,
     ) -> Published {
-        let view = Arc::clone(published.keys.view());
+        let view = Arc::clone(published.snapshot.view());
         let pace = Arc::clone(self);
         published.with_view(Arc::new(PacedView {
             view,

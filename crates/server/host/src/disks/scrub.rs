@@ -66,7 +66,7 @@ async fn throttle(bytes: u64) {
 async fn scrub_table(reads: &BlockingReads, table: Table) -> Result<(), Error> {
     let mut next_end = Some(Bound::Unbounded);
     while let Some(end) = next_end {
-        let step = reads.read(move |state| read_step(&**state.keys.view(), table, &end));
+        let step = reads.read(move |state| read_step(&**state.snapshot.view(), table, &end));
         let (bytes, last_key) = step.await?;
         next_end = last_key.map(Bound::Excluded);
         throttle(bytes as u64).await;

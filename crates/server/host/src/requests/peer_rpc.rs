@@ -176,7 +176,10 @@ impl PeerRpcService {
         if let Some(saved) = self.hashes.find(revision).await {
             // This hash was saved by a compaction. Its `newest` field is the latest revision at
             // that time, so update it.
-            return Ok(HashReport { newest: self.latest.published().keys.revision().0, ..saved });
+            return Ok(HashReport {
+                newest: self.latest.published().snapshot.revision().0,
+                ..saved
+            });
         }
         let started = Instant::now();
         let pace = Arc::clone(&self.hashes.pace);

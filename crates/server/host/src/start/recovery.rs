@@ -92,9 +92,9 @@ pub(crate) fn raise_revision(
     published: &Published,
     raise: &RevisionRaise,
 ) -> Result<(), StopReason> {
-    let revision = published.keys.revision();
+    let revision = published.snapshot.revision();
     // If an interrupted start has raised the revision, it has also saved the history.
-    if published.keys.compacted() < revision {
+    if published.snapshot.compacted() < revision {
         (raise.save_history)(published)?;
     }
     let marker = marker(published);
@@ -120,7 +120,7 @@ fn fork_timeline(
     cause: ForkCause,
 ) -> Result<(), StopReason> {
     let state = Arc::clone(machine.published());
-    let timeline = state.timeline().fork(state.keys.revision().0, cause);
+    let timeline = state.timeline().fork(state.snapshot.revision().0, cause);
     let Some(version) = state.cluster_version.filter(|_| !timeline.is_unknown()) else {
         return Ok(());
     };

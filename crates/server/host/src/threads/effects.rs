@@ -261,7 +261,7 @@ impl MachineContext<StopReason> for EffectExecutor {
             }
             MachineEffect::CompactionScheduled { published, previous } => {
                 if self.hashes.hash_compaction(published, previous) {
-                    let revision = published.keys.compacted();
+                    let revision = published.snapshot.compacted();
                     self.notify_upkeep(upkeep::Event::CompactionHashed(revision));
                 }
             }
@@ -474,7 +474,7 @@ impl EffectExecutor {
         self.runtime.spawn(async move {
             let token = request.token;
             let _grant = queues.streams.charge(request.bytes_max + request.revision_bytes_max);
-            let read = reads.read_for_watchers(move |published| request.read(&published.keys));
+            let read = reads.read_for_watchers(move |published| request.read(&published.snapshot));
             if let Ok(outcome) = read.await {
                 queues
                     .post_request(MachineRequest::Watch(watch::Event::ReadDone { token, outcome }));

@@ -396,7 +396,7 @@ pub(crate) fn read_local(handle: &MemberHandle, key: &str) -> Option<String> {
 }
 
 pub(crate) fn value_in(published: &Published, key: &str) -> Option<String> {
-    let reader = published.keys.reader();
+    let reader = published.snapshot.reader();
     let record = reader.get(key.as_bytes(), reader.newest()).expect("the engine is sound");
     record.map(|record| String::from_utf8_lossy(&record.value()).into_owned())
 }

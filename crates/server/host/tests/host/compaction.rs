@@ -20,9 +20,10 @@ async fn each_leader_compacts_revisions_beyond_the_retention() {
             write(cluster.member(leader), "key", &format!("{number}")).await;
         }
         for (_, member) in cluster.running() {
-            let is_compacted = |state: &Published| state.keys.compacted() >= Revision(newest - 3);
+            let is_compacted =
+                |state: &Published| state.snapshot.compacted() >= Revision(newest - 3);
             until(member, "a compaction", is_compacted).await;
-            let snapshot = &member.keyspace().published().keys;
+            let snapshot = &member.keyspace().published().snapshot;
             assert_eq!((snapshot.revision().0, snapshot.compacted().0), (newest, newest - 3));
         }
         if newest == 11 {

@@ -78,7 +78,7 @@ async fn requests_survive_a_partition_of_the_leader_and_are_applied_once() {
     }
     assert_eq!(within("a read", deposed.keyspace().linearize()).await, Ok(()));
     // The initial revision, two puts during the partition, and three after it.
-    assert_eq!(deposed.keyspace().published().keys.revision().0, 6);
+    assert_eq!(deposed.keyspace().published().snapshot.revision().0, 6);
     cluster.assert_equal().await;
 }
 

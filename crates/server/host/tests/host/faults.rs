@@ -125,7 +125,7 @@ async fn a_stopped_member_releases_its_engine_and_log() {
 
 fn read_engine(published: &Published) -> Result<(), Fault> {
     const ANY: Table = Table { id: 1, name: "any" };
-    published.keys.view().get(ANY, b"a").map(drop)
+    published.snapshot.view().get(ANY, b"a").map(drop)
 }
 
 /// A frame with an undecodable command is rejected as a whole, including its valid commands. Valid

@@ -54,7 +54,7 @@ async fn an_expired_lease_deletes_its_keys_even_after_a_leader_change() {
             cluster.kill(leader);
         }
         for (_, member) in cluster.running() {
-            until(member, "its end", |state| state.keys.revision().0 == deleted).await;
+            until(member, "its end", |state| state.snapshot.revision().0 == deleted).await;
             assert_eq!(read_local(member, "leased"), None);
         }
         let leader = cluster.member(cluster.leader().await);
@@ -111,7 +111,7 @@ async fn remaining_s(cluster: &TestCluster) -> i64 {
 fn stored_lease(state: &Published) -> Option<Bytes> {
     let leases = TABLES.into_iter().find(|table| table.name == "leases");
     let leases = leases.expect("leases have a table");
-    state.keys.view().get(leases, &LEASE.0.to_be_bytes()).expect("the engine is sound")
+    state.snapshot.view().get(leases, &LEASE.0.to_be_bytes()).expect("the engine is sound")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

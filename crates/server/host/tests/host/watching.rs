@@ -102,10 +102,10 @@ async fn the_events_of_a_large_revision_stay_in_the_engine_until_they_are_loaded
         .await
         .expect("it is applied");
     write(member, "a", "evicts the revision from the ring").await;
-    let start = member.keyspace().published().keys.revision().0 - 1;
+    let start = member.keyspace().published().snapshot.revision().0 - 1;
     let pending = next_response(&mut watch(member, start).await).await;
     assert_eq!(pending.response.events(), 0);
-    let loaded = pending.load(&member.keyspace().published().keys).expect("the engine works");
+    let loaded = pending.load(&member.keyspace().published().snapshot).expect("the engine works");
     assert_eq!(loaded.expect("the revision is not compacted").events(), 5);
 }
 
@@ -139,7 +139,7 @@ async fn a_change_is_sent_to_watchers_before_it_can_be_read() {
     let mut stream = watch(&member, 0).await;
     for number in 2..100 {
         write(&member, "a", "value").await;
-        assert!(member.keyspace().published().keys.revision() >= Revision(number));
+        assert!(member.keyspace().published().snapshot.revision() >= Revision(number));
         // The response was sent before the revision could be read.
         let delivered = revisions(&mut stream, number).await;
         assert_eq!(delivered, [number]);

@@ -48,7 +48,7 @@ async fn concurrent_writes_on_all_members_are_applied() {
     }
     for (_, member) in cluster.running() {
         assert_eq!(read(member, "1-99").await.as_deref(), Some("value"));
-        assert_eq!(member.keyspace().published().keys.revision().0, 301);
+        assert_eq!(member.keyspace().published().snapshot.revision().0, 301);
     }
     cluster.assert_equal().await;
 }

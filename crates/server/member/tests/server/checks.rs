@@ -136,7 +136,7 @@ async fn assert_corrupt_member_is_identified(flags: &[&str]) {
     stop(c).await;
     corrupt_value(&config(2), b"a value to be spoilt");
     let c = start(config(2)).await;
-    let revision = c.host().keyspace().published().keys.revision().0;
+    let revision = c.host().keyspace().published().snapshot.revision().0;
     let compaction = Some(CompactionRequest { revision, physical: false });
     let compact = || a.host().keyspace().propose(Command { compaction, ..Command::default() });
     // Retry until the compaction is refused, either because it was already applied or because the

@@ -65,7 +65,7 @@ impl RunningUpkeep {
         let hashed =
             or_stop(hash_compaction(state, previous))?.expect("the history is still there");
         let mut hashes = self.compactions.borrow_mut();
-        let revision = state.keys.compacted();
+        let revision = state.snapshot.compacted();
         hashes.insert(revision, hashed.into());
         if hashes.len() > COMPACTION_HASHES_MAX {
             hashes.pop_first();

@@ -157,8 +157,8 @@ impl World {
         let state = suspect.store.published();
         let running = self.members.values().filter_map(|member| member.running.as_ref());
         running.filter(|running| running.is_leader()).any(|leader| {
-            let revision = leader.store.published().keys.revision();
-            let revision = revision.max(state.keys.compacted());
+            let revision = leader.store.published().snapshot.revision();
+            let revision = revision.max(state.snapshot.compacted());
             let Ok(Ok(hashed)) = hash_kv(&state, revision) else { return false };
             !self.upkeep_checks.is_hash_correct(&self.checks, state.applied.index, &hashed)
         })

@@ -154,7 +154,7 @@ impl World {
         let checks = &mut self.checks;
         let index = published.applied.index;
         let member = self.members.get_mut(&id).expect("the member exists");
-        member.revision_times.record(member.clock.read(self.now), published.keys.revision());
+        member.revision_times.record(member.clock.read(self.now), published.snapshot.revision());
         if published.out_of_service().is_some() {
             return Ok(());
         }
@@ -227,7 +227,7 @@ impl World {
         let member = members.get_mut(&id).expect("the member exists");
         let is_out_of_service = published.out_of_service().is_some();
         if !member.is_suspect && !is_out_of_service {
-            checks.check_events(*before, events, published.keys.revision())?;
+            checks.check_events(*before, events, published.snapshot.revision())?;
             completions
                 .iter()
                 .try_for_each(|completion| checks.check_completion(id, completion))?;

@@ -132,7 +132,7 @@ impl World {
     ) -> Result<(), Violation> {
         let hashed = self.read_member(id, |running| {
             let state = running.store.published();
-            Ok((or_stop(hash(&state, revision.min(state.keys.revision())))?, state))
+            Ok((or_stop(hash(&state, revision.min(state.snapshot.revision())))?, state))
         })?;
         let Some((hashed, state)) = hashed else { return Ok(()) };
         let is_suspect = self.members[&id].is_suspect;

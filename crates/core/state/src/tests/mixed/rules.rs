@@ -125,7 +125,7 @@ fn a_plaintext_password_gets_the_same_hash_on_each_member() {
         }
         assert_eq!(read::hash_all(one.published()), read::hash_all(other.published()));
         assert_eq!(one.published().auth.revision(), revision);
-        let record = one.published().keys.view().get(AUTH_USERS, b"ann").unwrap().unwrap();
+        let record = one.published().snapshot.view().get(AUTH_USERS, b"ann").unwrap().unwrap();
         let hash = proto::authpb::User::decode(record).unwrap().password;
         assert!(bcrypt::verify(password, str::from_utf8(&hash).unwrap()).unwrap());
     }

@@ -132,7 +132,7 @@ impl WatchEncoder {
         limits: EncodeLimits,
         published: &Published,
     ) -> Result<EncodedChunk, Fault> {
-        let Some(source) = self.source(&published.keys) else { return Ok(None) };
+        let Some(source) = self.source(&published.snapshot) else { return Ok(None) };
         let source = &*source;
         let mut events = Vec::new();
         let mut chunk_bytes = 0;

@@ -44,7 +44,7 @@ impl RetainedView {
     pub(super) async fn maintain(self, keyspace: Keyspace) {
         loop {
             sleep(REFRESH_INTERVAL).await;
-            if !self.refresh(&keyspace.published().keys) {
+            if !self.refresh(&keyspace.published().snapshot) {
                 break;
             }
         }

@@ -182,8 +182,8 @@ fn a_message_outlasts_a_compaction_until_its_snapshot_is_released() {
     });
     let applied = machine().apply(Time::ZERO, &Vec::from_iter(entries)).expect("no faults");
     let retained = rest.retained.clone().expect("previous values need a snapshot");
-    assert!(retained.refresh(&empty_state().keys));
-    assert!(!retained.refresh(&applied.published.keys));
+    assert!(retained.refresh(&empty_state().snapshot));
+    assert!(!retained.refresh(&applied.published.snapshot));
     let second = rest.next_chunk(limits, &applied.published).expect("memory has no faults");
     let rest = second.and_then(|(_, rest)| rest).expect("the third event is left");
     retained.release();

@@ -70,7 +70,7 @@ fn deliveries(
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
     let puts = (0..10).map(|number| put(&format!("k{number}"), &value));
     let applied = txn(&mut machine, puts.chain([delete, put("k3", "again"), put("kk", "new")]));
-    let snapshot = &applied.published.keys;
+    let snapshot = &applied.published.snapshot;
     hub.handle(
         Time::ZERO,
         match applied.large_revision {
