@@ -39,8 +39,8 @@ pub(crate) struct LogAdmission {
     /// How many more bytes of commands from earlier terms may be accepted while the intake is
     /// closed.
     old_term_bytes_left: usize,
-    /// What is left of the last [`Event::LogRoom`](crate::Event::LogRoom). An entry that does not
-    /// fit would block the log, and with it this member's votes.
+    /// How many more bytes fit into the log while the intake is closed. An entry that does not fit
+    /// would block the log, and with it this member's votes.
     log_room_bytes: u64,
     /// The end of the log at the last report of its room, if the whole log was persisted then.
     persisted_end: Option<Position>,
