@@ -21,8 +21,7 @@ use crate::latest::LatestState;
 use crate::log_lines::transfers;
 use crate::peers::PeerNetwork;
 
-/// How often a leader with a full disk tries to transfer leadership. Members with full disks reject
-/// the transfer, so it may take several attempts to find one that accepts.
+/// The pause before a leader with a full or damaged disk tries again to transfer leadership.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The pause after a transfer that was caused by unreadable data. It limits leader changes if no
@@ -196,31 +195,31 @@ impl LeadershipHandover {
         serving > voters.len() / 2
     }
 
-    /// Transfers leadership whenever this member is the leader and its disk is full. Each attempt
-    /// tries a different voter.
+    /// Transfers leadership whenever this member is the leader and its disk is full. It tries each
+    /// voter in turn, because a voter whose disk is full too ignores the transfer.
+    ///
+    /// Low space is no reason for a transfer. The leader then still commits writes, so a transfer
+    /// to a stalled voter would cause an outage, and `--leader-priority` would keep reversing it.
     pub(crate) async fn transfer_when_disk_full(&self, mut is_full: watch::Receiver<bool>) {
         let mut status = self.latest.watch_leader_status();
         let local_id = Some(self.latest.identity.node);
-        let mut attempts = 0;
+        let election_timeout = self.config.consensus.election_timeout;
         while is_full.wait_for(|is_full| *is_full).await.is_ok()
             && status.wait_for(|status| status.leadership.leader == local_id).await.is_ok()
         {
-            if !*is_full.borrow() {
-                continue;
-            }
-            let next_attempt = sleep(RETRY_INTERVAL);
-            let successors = self.successors();
-            if !successors.is_empty() {
-                // A failure is ignored, because the next iteration retries.
-                let to = successors[attempts % successors.len()];
-                if self.transfer(to).await.is_ok() {
-                    self.latest
-                        .events
-                        .record_caused(&Incident::Elected(to), "the former leader's disk is full");
+            for to in self.successors() {
+                if !*is_full.borrow() || !self.latest.is_leader() {
+                    break;
+                }
+                // A failure is ignored, because the next voter or the next round retries.
+                if let Ok(Ok(())) = timeout(election_timeout, self.transfer(to)).await {
+                    let cause = "the former leader's disk is full";
+                    self.latest.events.record_caused(&Incident::Elected(to), cause);
                 }
             }
-            attempts += 1;
-            next_attempt.await;
+            if *is_full.borrow() {
+                sleep(RETRY_INTERVAL).await;
+            }
         }
     }
 }

@@ -105,6 +105,22 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     cluster.assert_equal().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_with_a_full_disk_finds_the_only_voter_with_space() {
+    let (cluster, leader) = TestCluster::with_leader(5).await;
+    let with_space = cluster.other_than(leader);
+    write(cluster.member(leader), "a", "1").await;
+    cluster.assert_equal().await;
+    let followers = (1..=5).map(NodeId).filter(|id| ![leader, with_space].contains(id));
+    for id in followers.chain([leader]) {
+        cluster.slots[&id].disk.fill_including_reserve();
+        poll("a full disk", || cluster.member(id).is_disk_full().then_some(())).await;
+    }
+    let mut status = cluster.member(with_space).cluster().watch_leader_status();
+    let elected = status.wait_for(|status| status.leadership.leader == Some(with_space));
+    drop(within("the new leader", elected).await.expect("the member runs"));
+}
+
 /// Every check of the simulated disk finds the same small amount of free space, as if all entries
 /// arrived between two checks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
