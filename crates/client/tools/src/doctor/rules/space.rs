@@ -86,8 +86,8 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
         Finding::new(Check::DiskFilling, Severity::Warning, "a disk is running out")
     };
     let advice = format!(
-        "enlarge the disk, or remove other files from it; unless it is completely full, you can \
-         also discard old history for good with `{compaction}`"
+        "enlarge the disk, or remove other files from it; unless the member has fallen behind, you \
+         can also discard old history for good with `{compaction}`"
     );
     report_headroom(
         evidence,
