@@ -16,6 +16,7 @@
 //! | [`safe_revision`] | which revision follows a recovery | `host`, `backup`, `datadir` |
 //! | [`scrub`] | which backup is verified next | `autopilot` |
 //! | [`times`] | which revision matches a time | `member`, `backup`, `etcdctl` |
+//! | [`tree`] | which backups are a cluster's ancestors, and which it may delete | `sim` |
 //!
 //! # A restored or forced cluster
 //!
@@ -33,7 +34,7 @@
 //! # Out of scope
 //!
 //! This crate uses no clocks, randomness, sockets or files. `sim` exercises its rules in
-//! `disasters.rs`.
+//! `disasters.rs` and `backups.rs`.
 //!
 //! # Where to start
 //!
@@ -51,6 +52,7 @@ pub mod scrub;
 pub mod succession;
 mod timeline;
 pub mod times;
+pub mod tree;
 
 pub use gate::TimelineGate;
 pub use timeline::{Fork, ForkCause, MalformedTimeline, Timeline, TimelineId, TimelineRelation};

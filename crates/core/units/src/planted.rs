@@ -132,6 +132,10 @@ bugs! {
     CoexistenceForgotten => "A restore fences a cluster that has seen it with a quorum.",
     IdentityIgnored => "A cluster treats every backup on its timeline as its own.",
     QuorumSurvivesForce => "Members with a quorum keep serving next to a forced successor.",
+
+    ConcurrentSaveForks => "A backup does not name the saves that have overlapped with it.",
+    ForeignBackupContinued => "A cluster takes a backup that its ledger lacks for an ancestor.",
+    SharedBackupPruned => "A cluster deletes the backups that another tip needs.",
 }
 
 /// The discriminant of the active bug plus 1, or 0 if no bug is active.

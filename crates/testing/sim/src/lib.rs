@@ -46,7 +46,8 @@
 //! (`nemesis/autopilot.rs`). The members of a world have fixed IDs, so each such run also tests the
 //! autopilot's startup logic in a simpler model (`fleet.rs`). Every run tests restores, forced
 //! clusters and backups in another simple model (`disasters.rs`). Both models use the same
-//! `lifecycle` state machines as a real member.
+//! `lifecycle` state machines as a real member. A third model (`backups.rs`) tests the rules by
+//! which backups form a tree.
 //!
 //! # Invariants
 //!
@@ -112,6 +113,7 @@
 //! Start with [`run`]. Then read `world.rs` for the events, `member/running.rs` for a member's
 //! environment, `checks.rs` for the invariants and `fault_kinds.rs` for the faults.
 
+mod backups;
 mod checks;
 mod clock;
 mod consensus_kind;

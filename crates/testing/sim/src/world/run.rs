@@ -13,7 +13,7 @@ use crate::checks::linearizability::{self, Linearizability};
 use crate::consensus_kind::ConsensusKind;
 use crate::fault_kinds::{FaultKind, FaultKinds};
 use crate::tally::{RunLog, Tally};
-use crate::{disasters, fleet};
+use crate::{backups, disasters, fleet};
 
 /// How often a run with the autopilot also runs the startup model in `fleet.rs`. That takes far
 /// less time than the main simulation.
@@ -22,6 +22,9 @@ const FLEET_RUNS: u64 = 10;
 /// How often a run also runs the model in `disasters.rs`. Its rare cases take thousands of
 /// sequences, and each costs about a hundredth of the main simulation.
 const DISASTER_RUNS: u64 = 10;
+
+/// How often a run also runs the model in `backups.rs`.
+const BACKUP_RUNS: u64 = 2;
 
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
@@ -116,6 +119,11 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
         for nth in 0..DISASTER_RUNS {
             let random = world.root.stream("disasters", nth);
             disasters::run(random, &mut world.checks.tally, &mut world.log)?;
+            world.log = RunLog::new(options.keeps_log);
+        }
+        for nth in 0..BACKUP_RUNS {
+            let random = world.root.stream("backups", nth);
+            backups::run(random, &mut world.checks.tally, &mut world.log)?;
             world.log = RunLog::new(options.keeps_log);
         }
         for nth in (0..FLEET_RUNS).filter(|_| options.autopilot) {
