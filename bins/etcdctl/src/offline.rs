@@ -14,7 +14,7 @@ use backup::{BackupSelection, BackupStore, Identities, RestoreOptions, RestorePo
 use client::Client;
 use tokio::runtime::Runtime;
 
-use crate::failure::CliFailure;
+use crate::failure::{CliFailure, ExitKind};
 use crate::features::{BACKUP, FILES};
 use crate::flags::{Flag, FlagType, ParsedArgs};
 use crate::signals;
@@ -150,11 +150,24 @@ pub(crate) fn open_backup(
 ) -> Result<Client, CliFailure> {
     open_with(runtime, || {
         let mut options = RestoreOptions::new(point, UNKNOWN_LEASE_TTL_S);
+        options.keeps_revocations = false;
         options.hash_check = Some((&has_hash, "--skip-hash-check to `backup restore`"));
-        let restore =
-            |file: &Path| runtime.block_on(backup::restore(store, file, options)).map(drop);
+        let restore = |file: &Path| {
+            runtime
+                .block_on(backup::restore(store, file, options))
+                .map(drop)
+                .map_err(explain_nearest)
+        };
         Ok(Client::over(files::temporary_snapshot(restore)??))
     })
+}
+
+/// Adds the way to the nearest point to the error of a command that only reads from backups.
+pub(crate) fn explain_nearest(error: backup::Error) -> CliFailure {
+    let Some(point) = error.nearest() else { return error.into() };
+    let flags = point.flags("--").join(" ");
+    let advice = format!("`etcdctl backup restore TARGET FILE {flags}` saves the nearest point");
+    CliFailure::new(ExitKind::Error, format!("{error}; {advice}"))
 }
 
 /// Calls `open` after preparing the process to read a temporary copy of the data. The client has no

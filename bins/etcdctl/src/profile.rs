@@ -18,6 +18,14 @@ const OVERRIDING_FLAGS: [&str; 6] =
 
 const ENDPOINTS_ENV: &str = "ETCDCTL_ENDPOINTS";
 
+/// The backup settings of a machine's cluster.
+pub(crate) struct MachineBackups {
+    pub(crate) target: String,
+    pub(crate) recipients: Vec<String>,
+    /// The member's environment, which can have the credentials for a bucket.
+    pub(crate) variables: pki::Variables,
+}
+
 /// Adds the machine's saved `ETCDCTL_*` variables to `env_vars`, unless the operator has specified
 /// other credentials or an endpoint outside the machine's cluster. Also reads the password from
 /// `ETCDD_PASSWORD_FILE`, if that is set.
@@ -60,6 +68,31 @@ pub(crate) fn add_machine_defaults(
     }
     env_vars.extend(defaults);
     Ok(env_vars)
+}
+
+/// Reads the backup settings from the machine's files, so that they are known without a quorum.
+/// Returns `None` unless the machine has a target, and all `endpoints` belong to its cluster.
+pub(crate) fn backup_settings(endpoints: &[String]) -> Result<Option<MachineBackups>, CliFailure> {
+    let directory = MachineDir::default_for_user(rustix::process::geteuid().as_raw());
+    let is_own_cluster = |directory: &MachineDir| {
+        endpoints.iter().all(|endpoint| is_member(directory, endpoint) == Some(true))
+    };
+    let Some(directory) = directory.filter(is_own_cluster) else { return Ok(None) };
+    let is_packaged = directory.0 == Path::new(MachineDir::SYSTEM_PATH);
+    let system_file = is_packaged.then(|| MachineDir::SYSTEM_CONFIGURATION.into());
+    let files = system_file.into_iter().chain([directory.file(MachineDir::CONFIGURATION)]);
+    let mut variables = pki::Variables::new();
+    for file in files.filter(|file| file.exists()) {
+        variables.extend(pki::read_variables(&file).map_err(CliFailure::bad_arguments)?);
+    }
+    let shared = directory.cache().settings;
+    let setting = |flag: &str, variable: &str| {
+        shared.get(flag).or(variables.get(variable)).cloned().unwrap_or_default()
+    };
+    let target = setting("backup-target", "ETCD_BACKUP_TARGET");
+    let recipients = setting("backup-encrypt-to", "ETCD_BACKUP_ENCRYPT_TO");
+    let recipients = recipients.split_terminator(',').map(str::to_owned).collect();
+    Ok((!target.is_empty()).then_some(MachineBackups { target, recipients, variables }))
 }
 
 /// Returns whether `endpoint` is a member of the machine's cluster, or a load balancer that is

@@ -312,7 +312,7 @@ static CLUSTER: [Command; 15] = [
 ];
 
 static BACKUP: [Command; 5] = [
-    Command::new("list", "<target>", "Lists the backups, oldest first.", if_backup(backup::list))
+    Command::new("list", "[target]", "Lists the backups, oldest first.", if_backup(backup::list))
         .examples(&["etcdctl backup list /mnt/backups/etcdd"]),
     Command::new(
         "prune",
@@ -333,7 +333,7 @@ static BACKUP: [Command; 5] = [
     .flags(&backup::RESTORE_FLAGS),
     Command::new(
         "save",
-        "<target>",
+        "[target]",
         "Saves the changes since the last backup, or a full snapshot if one is needed.\n\n\
          With --keep or --keep-for, it then deletes older backups.",
         if_backup(backup::save),
@@ -342,7 +342,7 @@ static BACKUP: [Command; 5] = [
     .flags(&backup::SAVE_FLAGS),
     Command::new(
         "verify",
-        "<target>",
+        "[target]",
         "Restores a backup into a temporary member, and checks the hash of its keys.\n\n\
          It needs etcdutl and etcdd next to this binary or in PATH, and space in TMPDIR.",
         if_backup(backup::verify),

@@ -3,6 +3,7 @@
 //! The `backup` crate defines targets, chains and holds. Retention does not delete held backups
 //! until `--new-cluster` releases them.
 
+use std::env;
 use std::time::Duration;
 
 use backup::{
@@ -11,6 +12,7 @@ use backup::{
 };
 use go::{format_size, quote};
 use jiff::ZonedDateTime;
+use pki::Variables;
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;
 use serde_json::json;
@@ -23,6 +25,7 @@ use crate::features::FILES;
 use crate::flags::{Flag, FlagType};
 use crate::offline::{IDENTITY, has_hash};
 use crate::print::OutputFormat;
+use crate::profile::{self, MachineBackups};
 use crate::progress::DownloadProgress;
 use crate::signals::until_signal;
 
@@ -78,8 +81,16 @@ const TIME: Flag = Flag::new(
     "use the state at this time: 10m (ago), 15:04 or a timestamp",
 );
 
+/// The target of a command.
+struct ChosenTarget {
+    name: String,
+    store: BackupStore,
+    /// The keys to which the cluster encrypts, if the target is its own.
+    recipients: Vec<String>,
+}
+
 pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
-    let store = open_store_from_argument(call, "save")?;
+    let ChosenTarget { name, store, recipients } = chosen_target(call, "save")?;
     let retention = retention(call)?;
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
@@ -88,9 +99,8 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     if flags.is_set("encrypt-to") && flags.strings("encrypt-to").is_empty() {
         return Err(CliFailure::bad_arguments("--encrypt-to must name a recipient"));
     }
-    let store = store.with_recipients(
-        Recipients::parse(flags.strings("encrypt-to")).map_err(CliFailure::bad_arguments)?,
-    );
+    let keys = if flags.is_set("encrypt-to") { flags.strings("encrypt-to") } else { &recipients };
+    let store = store.with_recipients(Recipients::parse(keys).map_err(CliFailure::bad_arguments)?);
     let client = call.client()?;
     let mut progress = DownloadProgress::new();
     let saving = backup::save(&client, &store, options, move |download| progress.show(download));
@@ -107,14 +117,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
         eprintln!(
             "Warning: it is unknown whether this backup continues the earlier ones: {reason}"
         );
-        warn_about_holds(call, &run_interruptible(call, backup::overview(&store))?)?;
-    }
-    if let Some(recipient) = saved.leaked_recipient {
-        eprintln!(
-            "Warning: the private key of {recipient} has leaked, so this backup lacks the CAs, and \
-             its \
-             data is exposed; use a new key in --encrypt-to"
-        );
+        warn_about_holds(call, &name, &run_interruptible(call, backup::overview(&store))?)?;
     }
     if let Some(reason) = saved.identity_error {
         eprintln!("Warning: the backup is saved, but the cluster has not recorded it: {reason}");
@@ -126,7 +129,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
-    let store = open_store_from_argument(call, "list")?;
+    let ChosenTarget { name, store, .. } = chosen_target(call, "list")?;
     let mut outcome = Ok(());
     let backups = run_interruptible(call, backup::list(&store))?;
     let overview = call.block_on(backup::overview(&store))?.unwrap_or_else(|error| {
@@ -148,12 +151,13 @@ pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
             }
         }
     }
-    warn_about_holds(call, &overview)?;
+    warn_about_holds(call, &name, &overview)?;
     outcome
 }
 
 pub(crate) fn prune(call: &CommandCall) -> Result<(), CliFailure> {
-    let store = open_store_from_argument(call, "prune")?;
+    let [target] = call.exact_arguments("backup prune expects one argument <target>")?;
+    let store = store(call, target)?;
     let retention = retention(call)?;
     let releases_holds = call.flags.bool("new-cluster");
     if !releases_holds && retention.is_none() {
@@ -186,7 +190,7 @@ pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
     } else if !call.flags.bool("skip-hash-check") {
         options.hash_check = Some((&has_hash, "--skip-hash-check"));
     }
-    let restored = run_interruptible(call, backup::restore(&store, path(file), options))?;
+    let restored = run_restore(call, "restore", backup::restore(&store, path(file), options))?;
     let number = restored.backup.number;
     let revision = restored.revision;
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
@@ -205,13 +209,9 @@ pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
 }
 
 pub(crate) fn verify(call: &CommandCall) -> Result<(), CliFailure> {
-    let backup::VerifyOutcome { restored, keys, hash, hash_compared } = run_interruptible(
-        call,
-        backup::verify(
-            &with_identities(call, open_store_from_argument(call, "verify")?)?,
-            restore_point(call)?,
-        ),
-    )?;
+    let store = with_identities(call, chosen_target(call, "verify")?.store)?;
+    let backup::VerifyOutcome { restored, keys, hash, hash_compared } =
+        run_restore(call, "verify", backup::verify(&store, restore_point(call)?))?;
     let number = restored.backup.number;
     let revision = restored.revision;
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
@@ -245,8 +245,12 @@ pub(super) fn explicit_s3_flags(call: &CommandCall) -> impl Iterator<Item = Stri
     })
 }
 
-fn warn_about_holds(call: &CommandCall, overview: &StoreOverview) -> Result<(), CliFailure> {
-    let Some(problem) = retention_problem(call, &text(&call.arguments()[0]), overview) else {
+fn warn_about_holds(
+    call: &CommandCall,
+    target: &str,
+    overview: &StoreOverview,
+) -> Result<(), CliFailure> {
+    let Some(problem) = retention_problem(call, target, overview) else {
         return Ok(());
     };
     let (summary, advice) = match problem.reason == BackupProblemKind::SecondWriter.name() {
@@ -309,6 +313,29 @@ fn apply_retention(
     )
 }
 
+/// Runs the `work` of `backup restore` or `backup verify`. If it cannot reach the requested point,
+/// the error has the same command for the nearest one.
+fn run_restore<T>(
+    call: &CommandCall,
+    command: &str,
+    work: impl Future<Output = Result<T, backup::Error>>,
+) -> Result<T, CliFailure> {
+    let error = match run_interruptible(call, async { Ok(work.await) })? {
+        Ok(outcome) => return Ok(outcome),
+        Err(error) => error,
+    };
+    let Some(point) = error.nearest() else { return Err(error.into()) };
+    let mut flags = point.flags("--");
+    flags.extend(explicit_s3_flags(call));
+    let identity_file = Some(call.flags.string(IDENTITY.name)).filter(|file| !file.is_empty());
+    flags.extend(identity_file.map(|file| format!("--{}={file}", IDENTITY.name)));
+    let mut words = vec![&b"backup"[..], command.as_bytes()];
+    words.extend(call.arguments().iter().map(Vec::as_slice));
+    words.extend(flags.iter().map(String::as_bytes));
+    let line = tools::command_line(&[], &words);
+    Err(CliFailure::new(ExitKind::Error, format!("{error}\nFor the nearest point, run `{line}`")))
+}
+
 /// Checks the output format, and runs `work` until it completes or a signal arrives.
 fn run_interruptible<T>(
     call: &CommandCall,
@@ -345,17 +372,38 @@ pub(super) fn with_identities(
     })
 }
 
-/// Opens the store for a command whose only argument is `<target>`.
-fn open_store_from_argument(call: &CommandCall, command: &str) -> Result<BackupStore, CliFailure> {
+/// Opens the target that is the command's only argument. On a machine from `etcdd init`, the
+/// default is the target of its cluster.
+fn chosen_target(call: &CommandCall, command: &str) -> Result<ChosenTarget, CliFailure> {
+    if call.arguments().is_empty()
+        && let Some(machine) = profile::backup_settings(&call.settings()?.endpoints)?
+    {
+        let MachineBackups { target, recipients, variables } = machine;
+        let store = open_store(call, target.as_bytes(), &variables)?;
+        return Ok(ChosenTarget { name: target, store, recipients });
+    }
     let [target] =
         call.exact_arguments(&format!("backup {command} expects one argument <target>"))?;
-    store(call, target)
+    Ok(ChosenTarget {
+        name: text(target).to_string(),
+        store: store(call, target)?,
+        recipients: Vec::new(),
+    })
 }
 
 pub(super) fn store(call: &CommandCall, target: &[u8]) -> Result<BackupStore, CliFailure> {
+    open_store(call, target, &Variables::new())
+}
+
+/// Opens a target. `defaults` stands in for the environment variables that are not set.
+fn open_store(
+    call: &CommandCall,
+    target: &[u8],
+    defaults: &Variables,
+) -> Result<BackupStore, CliFailure> {
     match text(target).split_once("://") {
         Some((scheme, location)) => {
-            BackupStore::in_bucket(scheme, location, &read_bucket_options(call))
+            BackupStore::in_bucket(scheme, location, &read_bucket_options(call, defaults))
                 .map_err(|error| CliFailure::bad_arguments(error.to_string()))
         }
         None if !target.is_empty() => Ok(BackupStore::directory(path(target).to_owned())),
@@ -367,8 +415,11 @@ pub(super) fn store(call: &CommandCall, target: &[u8]) -> Result<BackupStore, Cl
 
 /// Reads the S3 options from the environment and the flags. There are no flags for credentials,
 /// because other users can read a process's arguments.
-fn read_bucket_options(call: &CommandCall) -> BucketOptions {
+fn read_bucket_options(call: &CommandCall, defaults: &Variables) -> BucketOptions {
     let mut options = BucketOptions::from_env();
+    for (name, value) in defaults.iter().filter(|(name, _)| env::var_os(name).is_none()) {
+        options.set(name, value);
+    }
     options.set("AWS_CA_BUNDLE", call.flags.string("s3-cacert"));
     options.set("AWS_ENDPOINT_URL_S3", call.flags.string("s3-endpoint"));
     options.set("AWS_REGION", call.flags.string("s3-region"));

@@ -187,31 +187,12 @@ impl TimeFlag {
     ) -> Result<BackupSelection, CliFailure> {
         let now = Timestamp::from_second(now.unwrap_or_else(|| Timestamp::now().as_second()))?;
         let time = self.time.resolve(now);
-        let selection =
-            call.block_on(backup::select(store, RestorePoint::Time(time, last_backup)))??;
+        let selected =
+            call.block_on(backup::select(store, RestorePoint::Time(time, last_backup)))?;
+        let selection = selected.map_err(crate::offline::explain_nearest)?;
         let revision = selection.revision;
         let number = selection.backup.number;
         let time = format_time(time.as_second());
-        // Reject an approximate match, because the user can pass `--rev` instead. The exception is
-        // a time before the cluster was last restored, because `--rev` cannot select a revision
-        // from that earlier history. In that case, use the last backup before the time, and print a
-        // warning.
-        if selection.is_approximate && !selection.is_of_earlier_history {
-            let map = call.block_on(backup::times(store, last_backup))??;
-            if map.last().is_none() {
-                return Err(self.unsupported("this backup target"));
-            }
-            let lookup = self.resolve_in_map(&map, now.as_second());
-            return Err(lookup.revision.as_ref().map_or_else(
-                |ambiguous| lookup.failure(ambiguous),
-                |_| {
-                    CliFailure::new(
-                        ExitKind::Error,
-                        "a backup was added during the lookup; try again",
-                    )
-                },
-            ));
-        }
         selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
         if selection.is_of_earlier_history {
             eprintln!("Using revision {revision} for {time}, in the history of backup {number}");

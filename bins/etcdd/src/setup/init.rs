@@ -416,6 +416,14 @@ async fn register(
         let stored_ca_state =
             serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();
         if stored_ca_state.is_successor_of(&own_ca_state) {
+            let retired = stored_ca_state.retired_fingerprints();
+            if own_ca_state.fingerprint().is_ok_and(|own| retired.contains(&own)) {
+                return Err(Status::failed_precondition(format!(
+                    "a rotation has retired this machine's CAs; restore on a voter that took part \
+                     in it, or move {} and the data directory away to create new CAs",
+                    ctx.directory.0.display()
+                )));
+            }
             eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
         }
         if let Some(source) = source {

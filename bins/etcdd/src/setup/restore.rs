@@ -91,7 +91,8 @@ pub(super) async fn select_backup(
     let store = backups::open_to_restore(&config).map_err(|error| error.to_string())?;
     let mut restore = requested_restore(ctx);
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
-    let selection = backup::select(&store, point).await?;
+    let selection =
+        backup::select(&store, point).await.map_err(|it| it.with_nearest_flags("--"))?;
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let backup = selection.backup.clone();
     let revision = selection.revision;
@@ -303,7 +304,8 @@ pub(super) fn print_advice(source: &RestoreSource, config: &Config) -> Result<()
     )?;
     if source.backup.number != source.newest.number || source.restore.time.is_some() {
         return print_line(
-            "Warning: later revocations, and changes to users and roles, may be undone.",
+            "Warning: later changes to users and roles are undone, and so are revocations from \
+             after the newest backup.",
         );
     }
     print_line("Repeat the revocations and member removals from after this backup.")

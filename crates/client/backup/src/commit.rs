@@ -73,7 +73,6 @@ pub(crate) async fn commit(
                 hold_reason: hold.map(|it| it.reason),
                 cleanup_error,
                 identity_error: None,
-                leaked_recipient: None,
             })
         }
         Err(error) => Err(match withdraw_attempt(store, &backup).await {

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use crate::point::RestorePoint;
+
 /// An error from a backup operation. The message names the affected file or object.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
@@ -11,6 +13,7 @@ pub struct Error {
     is_out_of_space: bool,
     is_refusal: bool,
     is_overtaken: bool,
+    nearest: Option<RestorePoint>,
 }
 
 impl Error {
@@ -34,12 +37,39 @@ impl Error {
         self.is_overtaken
     }
 
+    /// Returns a point that can be restored, if the requested one cannot, or is doubtful.
+    #[must_use]
+    pub fn nearest(&self) -> Option<RestorePoint> {
+        self.nearest
+    }
+
+    /// Appends the flags that select the [nearest](Self::nearest) point. Their names start with
+    /// `flag_prefix`, such as `--`.
+    #[must_use]
+    pub fn with_nearest_flags(mut self, flag_prefix: &str) -> Self {
+        if let Some(point) = self.nearest.take() {
+            let flags = point.flags(flag_prefix).join(" ");
+            self.message += &format!("; select the nearest point with `{flags}` instead");
+        }
+        self
+    }
+
+    pub(crate) fn inexact(message: String, nearest: RestorePoint) -> Self {
+        Self { nearest: Some(nearest), ..Self::new(message) }
+    }
+
     pub(crate) fn overtaken(message: String) -> Self {
         Self { is_overtaken: true, ..Self::new(message) }
     }
 
     pub(crate) fn new(message: String) -> Self {
-        Self { message, is_out_of_space: false, is_refusal: false, is_overtaken: false }
+        Self {
+            message,
+            is_out_of_space: false,
+            is_refusal: false,
+            is_overtaken: false,
+            nearest: None,
+        }
     }
 
     pub(crate) fn refusal(message: String) -> Self {

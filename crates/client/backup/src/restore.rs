@@ -23,7 +23,9 @@ use crate::database::{
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::pending::PendingFile;
-use crate::select::{BackupSelection, RestorePoint};
+use crate::point::RestorePoint;
+use crate::revocations::{REGISTRY_BUCKET, REGISTRY_KEY, updated_registry};
+use crate::select::BackupSelection;
 use crate::store::BackupStore;
 
 const SAFE_REVISION_BUCKET: &[u8] = safe_revision::BUCKET.as_bytes();
@@ -56,6 +58,8 @@ pub struct RestoreOptions<'a> {
     /// restored revision. The string is the command-line flag that skips this check, for use in
     /// error messages.
     pub hash_check: Option<(HashCheck<'a>, &'a str)>,
+    /// Whether later revocations are added. A file that is only read does not need them.
+    pub keeps_revocations: bool,
     /// Called before each backup is read, with its 1-based position and the length of the chain.
     pub progress: &'a dyn Fn(usize, usize),
 }
@@ -63,7 +67,7 @@ pub struct RestoreOptions<'a> {
 impl RestoreOptions<'_> {
     /// Creates options without a hash check or progress reports.
     pub fn new(point: RestorePoint, lease_ttl_s: i64) -> Self {
-        Self { point, lease_ttl_s, hash_check: None, progress: &|_, _| {} }
+        Self { point, lease_ttl_s, hash_check: None, keeps_revocations: true, progress: &|_, _| {} }
     }
 }
 
@@ -157,6 +161,15 @@ pub(crate) async fn merge_chain(
                 let (key, value) = safe_revision_of(&catalog, &backup, revision).await?.to_record();
                 output.put(&key, &value).await?;
                 continue;
+            }
+            REGISTRY_BUCKET if options.keeps_revocations => {
+                let restored = before_time.as_ref().unwrap_or(&backup);
+                // Damage in the newest backup is a common reason to restore an earlier one.
+                let updated = updated_registry(&catalog, restored, settings_source).await;
+                let warning =
+                    |error| format!("later revocations are undone, so repeat them: {error}");
+                warnings.extend(updated.as_ref().err().map(warning));
+                updated.ok().flatten().map(|registry| (REGISTRY_KEY, registry))
             }
             // Drop alarms. They concern members of the old cluster, and may have been cleared
             // since.

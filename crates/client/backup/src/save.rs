@@ -9,6 +9,7 @@ use client::{Client, Download};
 use jiff::Timestamp;
 use proto::autopilotpb::BackupFactsRequest;
 use recovery::TimelineRelation;
+use recovery::retention::counted_time;
 use recovery::succession::{
     BackupAttempt, BackupDecision, BackupIdentity, BackupRefusal, ClusterPlacement, Continuity,
 };
@@ -58,6 +59,8 @@ pub struct ScheduledSave {
     /// the member first saw that value. Manual backups keep the same `elapsed_ms`, so they do not
     /// restart the measurement.
     pub waited: (u64, Duration),
+    /// The time between two scheduled backups.
+    pub interval: Duration,
     /// Whether the background verification ([`scrub`](crate::scrub())) has found damage in the
     /// newest chain.
     pub is_damaged: bool,
@@ -79,9 +82,6 @@ pub struct SaveOutcome {
     /// The error that prevented the commit of the backup's identity, by which the cluster would
     /// recognize it later. The backup is saved nevertheless.
     pub identity_error: Option<Error>,
-    /// A recipient whose private key is known to have leaked. If set, the backup omits the
-    /// cluster's CA keys.
-    pub leaked_recipient: Option<String>,
 }
 
 /// How a new backup relates to the earlier ones: its kind, and whether it needs a hold.
@@ -128,6 +128,7 @@ pub async fn save(
         is_linearizable: true,
     });
     let source = &SourceMember::choose(cluster, request).await?;
+    check_not_leaked(store, source)?;
     let previous = match options.scheduled {
         // A scheduled backup skips damaged manifests, because no operator is present to remove
         // them.
@@ -179,8 +180,7 @@ pub async fn save(
             Some(Error::new(format!("the backup is saved, but the holds remain: {error}")));
     }
     let cleanup_error = release_error.or(saved.cleanup_error).or(stale_files_error);
-    let leaked_recipient = leaked_recipient(store, source);
-    Ok(SaveOutcome { cleanup_error, identity_error, leaked_recipient, ..saved })
+    Ok(SaveOutcome { cleanup_error, identity_error, ..saved })
 }
 
 impl BackupPlan {
@@ -246,7 +246,12 @@ impl BackupPlanner<'_> {
         // Advance the backup clock only if the member has measured its wait from this same value.
         let clock = previous.clock();
         let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);
-        plan.extension.clock = clock.advanced_by(waited.unwrap_or_default().1);
+        let wall_age = previous.scheduled_time().map(|time| Timestamp::now().duration_since(time));
+        plan.extension.clock = clock.advanced_by(counted_time(
+            waited.unwrap_or_default().1,
+            wall_age.and_then(|age| age.try_into().ok()).unwrap_or_default(),
+            options.scheduled.map_or(Duration::ZERO, |scheduled| scheduled.interval),
+        ));
         Ok(plan)
     }
 
@@ -427,12 +432,7 @@ async fn finish_data(
     store.recipients.move_encrypting(draft.path(), staged).await?;
     if store.is_encrypted() {
         (backup.bytes, backup.sha256) = database::length_and_sha256(staged.path()).await?;
-        let no_key_leaked = leaked_recipient(store, source).is_none();
-        let encrypted_cas = store.recipients.encrypt_text(if no_key_leaked {
-            &source.metadata.authorities
-        } else {
-            ""
-        })?;
+        let encrypted_cas = store.recipients.encrypt_text(&source.metadata.authorities)?;
         let recipients = store.recipients.encoded_keys.clone();
         backup.sample = None;
         backup.encryption = Some(EncryptionInfo { recipients, authorities: encrypted_cas });
@@ -440,16 +440,16 @@ async fn finish_data(
     Ok(())
 }
 
-/// Returns a recipient of the store whose private key the cluster reports as leaked.
-fn leaked_recipient(store: &BackupStore, source: &SourceMember) -> Option<String> {
-    let is_leaked = |recipient: &&String| {
-        source
-            .metadata
-            .leaked_recipients
-            .iter()
-            .any(|leaked| leaked.eq_ignore_ascii_case(recipient))
-    };
-    store.recipients.encoded_keys.iter().find(is_leaked).cloned()
+/// Fails if the cluster reports that the private key of one of the store's recipients has leaked.
+fn check_not_leaked(store: &BackupStore, source: &SourceMember) -> Result<(), Error> {
+    let leaked = &source.metadata.leaked_recipients;
+    let is_leaked = |key: &&String| leaked.iter().any(|leaked| leaked.eq_ignore_ascii_case(key));
+    store.recipients.encoded_keys.iter().find(is_leaked).map_or(Ok(()), |key| {
+        Err(Error::new(format!(
+            "the private key of {key} has leaked; name another recipient (--encrypt-to, or \
+             --backup-encrypt-to for a member)"
+        )))
+    })
 }
 
 /// Builds the manifest for a data file, as the start of a new chain.

@@ -7,9 +7,11 @@
 //! To restore to a time, the last history that had started by then is selected, and the time is
 //! looked up in that history's time map, as with `etcdctl get --time`. The backups' own timestamps
 //! come from the hosts that saved them, so they are used only where no time map applies.
+//!
+//! A selection is exact, or it fails and names the [nearest](Error::nearest) point. A doubtful
+//! backup is selected only by its number.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -23,6 +25,7 @@ use crate::catalog::{CONCURRENT_READS_MAX, Catalog};
 use crate::error::{Error, ReadFailure};
 use crate::manifest::{BackupKind, Manifest};
 use crate::overview::StoreOverview;
+use crate::point::RestorePoint;
 use crate::store::BackupStore;
 
 /// The limit on the candidates that an error lists. More would not fit on a screen.
@@ -32,21 +35,6 @@ const CANDIDATES_MAX: usize = 20;
 /// because the commands that only read from a backup store have no option for a number.
 const SELECT_BY_NUMBER_HINT: &str =
     "select a backup by its number, as with `backup restore --number`";
-
-/// The state of the cluster to restore.
-#[derive(Clone, Copy, Debug)]
-pub enum RestorePoint {
-    /// The newest backup.
-    Newest,
-    /// The backup with this number.
-    Number(u64),
-    /// Exactly this revision. It is looked up in the history of the backup with the given number,
-    /// or in the newest history if no number is given.
-    Revision(i64, Option<u64>),
-    /// The state at this time. It is looked up in the history of the backup with the given number,
-    /// or in all histories if no number is given.
-    Time(Timestamp, Option<u64>),
-}
 
 /// The backup and the revision to which a [`RestorePoint`] resolves.
 #[derive(Clone, Debug)]
@@ -60,9 +48,6 @@ pub struct BackupSelection {
     pub warnings: Vec<String>,
     /// Whether the backup was selected by time, and a later backup starts another history.
     pub is_of_earlier_history: bool,
-    /// Whether the revision at the requested time is unknown, so that the last backup before it was
-    /// selected.
-    pub is_approximate: bool,
     /// The last backup before the requested time. It is set only if `backup` was saved after that
     /// time, and has different users or settings. A restore then takes the keys from `backup`, and
     /// everything else from this one.
@@ -84,14 +69,6 @@ pub async fn select(store: &BackupStore, point: RestorePoint) -> Result<BackupSe
     Catalog::read(store).await?.select(point).await
 }
 
-/// Returns the time-to-revision map of the newest history, up to backup number `last`. A damaged
-/// manifest leaves a gap.
-pub async fn times(store: &BackupStore, last: Option<u64>) -> Result<TimeMap, Error> {
-    let catalog = Catalog::read(store).await?;
-    let (backups, _) = catalog.manifests_up_to(last).await?;
-    merged_time_map(catalog.histories(&backups).last().unwrap_or_default())
-}
-
 impl BackupSelection {
     /// Returns a restore point that selects the same keys, even after more backups are added.
     pub fn point(&self) -> RestorePoint {
@@ -101,13 +78,22 @@ impl BackupSelection {
         }
     }
 
+    /// Fails with a reason to doubt this selection, unless `requested` has a backup number. Then
+    /// the reason becomes a warning.
+    fn doubt(&mut self, requested: RestorePoint, reason: String) -> Result<(), Error> {
+        if requested.number().is_none() {
+            return Err(Error::inexact(reason, self.point()));
+        }
+        self.warnings.push(reason);
+        Ok(())
+    }
+
     fn entire_backup(backup: Manifest) -> Self {
         Self {
             revision: backup.revision,
             backup,
             warnings: Vec::new(),
             is_of_earlier_history: false,
-            is_approximate: false,
             before_time: None,
             is_before_first_backup: false,
         }
@@ -143,7 +129,17 @@ impl Catalog<'_> {
         let mut selection = found.ok_or_else(|| self.not_found(point))?;
         selection.warnings.extend(overview.earlier_history_warnings(selection.backup.number));
         selection.warnings.extend(overview.read_error);
-        selection.warnings.extend(self.corruption_warning(&selection.backup).await);
+        let number = selection.backup.number;
+        match self.is_distrusted(&selection.backup).await {
+            Ok(false) => {}
+            Ok(true) => {
+                let cause = "a member that was later found corrupt, or was repaired";
+                selection.doubt(point, format!("backup {number} is from {cause}"))?;
+            }
+            Err(error) => selection
+                .warnings
+                .push(format!("cannot check whether a later backup reports corruption: {error}")),
+        }
         Ok(selection)
     }
 
@@ -151,28 +147,20 @@ impl Catalog<'_> {
         Error::new(format!("{} has no {point}", self.store.describe("")))
     }
 
-    /// Returns a warning if a later backup records that this backup's member was corrupt.
-    async fn corruption_warning(&self, backup: &Manifest) -> Option<String> {
+    /// Returns whether a later backup records that this backup's member was corrupt. Fails only if
+    /// the result depends on a manifest that could not be read.
+    async fn is_distrusted(&self, backup: &Manifest) -> Result<bool, Error> {
         let later = self.numbers.range(backup.number + 1..).rev().copied();
         let mut later = self.manifests(later.filter(|_| backup.provenance().member != 0));
-        let mut warning = None;
+        let mut not_found = Ok(false);
         while let Some(read) = later.next().await {
             match read {
-                Ok(later) if backup.is_distrusted_by(&later) => {
-                    return Some(format!(
-                        "backup {} is from a member that was later found corrupt, or was repaired",
-                        backup.number
-                    ));
-                }
+                Ok(later) if backup.is_distrusted_by(&later) => return Ok(true),
                 Ok(_) => {}
-                Err(error) => {
-                    warning = Some(format!(
-                        "cannot check whether a later backup reports corruption: {error}"
-                    ))
-                }
+                Err(error) => not_found = Err(error),
             }
         }
-        warning
+        not_found
     }
 
     /// Finds a backup that contains `revision`, searching backwards from backup `last_number` to
@@ -236,27 +224,34 @@ impl Catalog<'_> {
         let mut selection = match (history.iter().rfind(|candidate| candidate.time == time), lookup)
         {
             (Some(backup), _) => BackupSelection::entire_backup(backup.clone()),
+            // The map can end within the second of `time`, and then lacks its later writes.
+            (None, Ok(_))
+                if time > histories[index].last().time
+                    && time_map.revision_of_date(time.as_second() + 1).is_err() =>
+            {
+                self.select_between_backups(history, histories[index].last(), time)?
+            }
             (None, Ok(revision)) => match before_history_error(&backups, time) {
                 Some(error) if revision < history[0].oldest_revision => return Err(error),
                 _ => self.find_by_mapped_revision(&histories[index], time, revision).await?,
             },
             (None, Err(ambiguous)) => {
                 match histories[index].fallback_backup(time, &ambiguous, &backups, damaged)? {
-                    Some(previous) => self.approximate_selection(previous)?,
+                    Some(previous) => self.select_between_backups(history, previous, time)?,
                     None => return before_history_error(&backups, time).map_or(Ok(None), Err),
                 }
             }
         };
         selection.is_of_earlier_history = index < newest_index;
-        // Warn about clock skew. The time map for the period after a backup is stored in the next
-        // backup, so check the source members of both.
+        // The time map for the period after a backup is stored in the next backup, so
+        // check the clocks of the source members of both.
         let sources = history
             .iter()
             .skip_while(|candidate| candidate.number < selection.backup.number)
             .take(2);
-        selection
-            .warnings
-            .extend(sources.filter(|_| !is_skew_free).filter_map(skew_warning).take(1));
+        if let Some(reason) = sources.filter(|_| !is_skew_free).find_map(describe_skew) {
+            selection.doubt(RestorePoint::Time(time, last_number), reason)?;
+        }
         Ok(Some(selection))
     }
 
@@ -310,23 +305,29 @@ impl Catalog<'_> {
         })
     }
 
-    /// Selects `backup`, the last one before the requested time, with a warning. This is the
-    /// fallback if the time map does not cover that time.
-    fn approximate_selection(&self, backup: &Manifest) -> Result<BackupSelection, Error> {
-        let Manifest { number, time, .. } = backup;
-        if self.is_before_pruned_gap(*number) {
-            return Err(Error::new(format!(
-                "the backups of that time have expired, and backup {number} may be of another \
-                 history; to restore it, select it by its number"
-            )));
-        }
-        let reason = "the backups of its history record no times for later writes";
-        let warnings = vec![format!("using backup {number} of {time:.3}, because {reason}")];
-        Ok(BackupSelection {
-            warnings,
-            is_approximate: true,
-            ..BackupSelection::entire_backup(backup.clone())
-        })
+    /// Handles a time that no time map covers. `previous`, the last backup before that time, is
+    /// exact only if the next backup of `history` has no further revision.
+    fn select_between_backups(
+        &self,
+        history: &[Manifest],
+        previous: &Manifest,
+        requested: Timestamp,
+    ) -> Result<BackupSelection, Error> {
+        let Manifest { number, time, revision, .. } = previous;
+        let reason = match history.iter().find(|backup| backup.number > *number) {
+            Some(next) if next.revision == *revision => {
+                return Ok(BackupSelection::entire_backup(previous.clone()));
+            }
+            Some(_) => "is between two backups that have no times of revisions",
+            None if self.is_before_pruned_gap(*number) => "is in backups that have expired",
+            None => "is after the last backup of its history",
+        };
+        Err(Error::inexact(
+            format!(
+                "{requested:.3} {reason}; backup {number} of {time:.3} has revision {revision}"
+            ),
+            RestorePoint::Number(*number),
+        ))
     }
 
     /// Returns the intact manifests up to number `last_number`, and the numbers and errors of the
@@ -360,33 +361,6 @@ impl Catalog<'_> {
         later.kind != BackupKind::NewHistory
             && !later.timeline().compare(earlier.timeline()).differs()
             && !self.is_before_pruned_gap(earlier.number)
-    }
-}
-
-impl RestorePoint {
-    fn number(self) -> Option<u64> {
-        match self {
-            Self::Newest => None,
-            Self::Number(number) => Some(number),
-            Self::Revision(_, number) | Self::Time(_, number) => number,
-        }
-    }
-}
-
-impl fmt::Display for RestorePoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Newest => write!(f, "backup"),
-            Self::Number(number) => write!(f, "backup {number}"),
-            Self::Revision(revision, None) => {
-                let hint = "for an earlier one, add a number to a restore or a rollback";
-                write!(f, "backup with revision {revision} in its newest history; {hint}")
-            }
-            Self::Revision(revision, Some(number)) => {
-                write!(f, "backup with revision {revision} up to backup {number}")
-            }
-            Self::Time(time, _) => write!(f, "backup from {time} or earlier"),
-        }
     }
 }
 
@@ -531,7 +505,7 @@ fn before_history_error(backups: &[Manifest], time: Timestamp) -> Option<Error> 
     Some(candidates_error("the history of that backup begins after that time", around))
 }
 
-fn skew_warning(backup: &Manifest) -> Option<String> {
+fn describe_skew(backup: &Manifest) -> Option<String> {
     let ahead_s = backup.extension.clock_ahead_s?;
     let direction = if ahead_s > 0 { "ahead of" } else { "behind" };
     Some(format!(

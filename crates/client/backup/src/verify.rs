@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
 use crate::pending::PendingFile;
+use crate::point::RestorePoint;
 use crate::restore::{RestoreOptions, RestoreOutcome, RestoredAuth, merge_chain};
-use crate::select::RestorePoint;
 use crate::source::matches_legacy_hash;
 use crate::store::BackupStore;
 
@@ -74,7 +74,7 @@ pub async fn verify(store: &BackupStore, point: RestorePoint) -> Result<VerifyOu
     let restored = merge_chain(
         store,
         &snapshot,
-        RestoreOptions::new(point, LEASE_TTL_S),
+        RestoreOptions { keeps_revocations: false, ..RestoreOptions::new(point, LEASE_TTL_S) },
         RestoredAuth::Disabled,
     )
     .await?;

@@ -2,8 +2,8 @@
 //!
 //! A wall clock can be wrong by years, so a backup or credential expires only if enough monotonic
 //! time has passed as well. A monotonic clock does not survive a restart, so members keep a running
-//! total in the backups and credential records that they write. Downtime is not counted, so expiry
-//! can be late, but never early.
+//! total in the backups and credential records that they write. Downtime counts for at most one
+//! backup interval, so expiry can be late, and a wrong clock gains at most that interval.
 //!
 //! Backups are numbered, and form [chains](crate).
 
@@ -70,6 +70,16 @@ impl BackupClock {
     }
 }
 
+/// Returns the time that a scheduled backup adds to the [`BackupClock`]. `waited` is how long the
+/// member has known the previous backup, and `wall_age` is that backup's age by the wall clock.
+///
+/// A member that restarts before each backup never waits, so the wall clock counts too, but for at
+/// most one `interval`.
+#[must_use]
+pub fn counted_time(waited: Duration, wall_age: Duration, interval: Duration) -> Duration {
+    waited.max(wall_age.min(interval))
+}
+
 impl ChainAge {
     /// Returns whether the chain is at least `period` old by both clocks, so that it and the later
     /// chains cover the whole retention period.
@@ -134,6 +144,15 @@ mod tests {
         let selected = [5, 20, 29, 99].map(|time| select_by_time(&[10, 20, 20, 30], &time));
         assert_eq!(selected, [None, Some(2), Some(2), Some(3)].map(Ok));
         assert_eq!(select_by_time(&[10, 20, 900, 40, 50, 60], &55), Err([1, 2, 3, 4].into()));
+    }
+
+    #[test]
+    fn the_wall_clock_counts_for_at_most_one_interval() {
+        let interval = Duration::from_secs(15);
+        for (waited, wall_age, expected) in [(0, 16, 15), (0, 9_999, 15), (0, 3, 3), (40, 0, 40)] {
+            let [waited, wall_age] = [waited, wall_age].map(Duration::from_secs);
+            assert_eq!(counted_time(waited, wall_age, interval).as_secs(), expected);
+        }
     }
 
     #[test]

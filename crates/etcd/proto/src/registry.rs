@@ -71,6 +71,32 @@ impl Registry {
         }
     }
 
+    /// Adds the revocations of a `later` registry to this one, which is restored from an older
+    /// backup and may have no record of them.
+    pub fn adopt_revocations(&mut self, later: &Self) {
+        // The later cluster may have revoked a user without knowing the certificates in this
+        // registry. So revoke each certificate that was issued before such a newer revocation.
+        for certificate in self.certificates.iter_mut().filter(|entry| !entry.is_anonymous) {
+            let revoked_later = later.revoked_users.get(&certificate.user);
+            let revoked_here = self.revoked_users.get(&certificate.user);
+            let issued_at = certificate.expires - certificate.life_seconds;
+            certificate.is_revoked |=
+                revoked_later > revoked_here && revoked_later >= Some(&issued_at);
+        }
+        self.revoked_users.extend(later.revoked_users.clone());
+        for revoked in later.machines.iter().filter(|entry| entry.is_revoked) {
+            let hash = revoked.hash.clone();
+            self.machines.retain(|entry| entry.hash != hash);
+            self.machines.push(Machine { hash, is_revoked: true, ..Machine::default() });
+        }
+        for revoked in later.certificates.iter().filter(|entry| entry.is_revoked) {
+            match self.certificates.iter_mut().find(|entry| entry.serial == revoked.serial) {
+                Some(listed) => listed.is_revoked = true,
+                None => self.certificates.push(revoked.clone()),
+            }
+        }
+    }
+
     /// Returns the registry to store in a snapshot, which is the one that a cluster restored from
     /// the snapshot starts with. Returns `None` if that registry would be empty.
     #[must_use]

@@ -31,32 +31,23 @@ impl BackupSecrets {
     /// Adds the revocations in these secrets to the registry of an older backup, which may have no
     /// record of them.
     pub fn apply_revocations(&self, registry: &mut Registry) {
-        // These secrets may come from a cluster that revoked a user without knowing the
-        // certificates in this registry. So revoke each certificate that was issued before such a
-        // newer revocation.
-        for certificate in registry.certificates.iter_mut().filter(|entry| !entry.is_anonymous) {
-            let revoked_in_secrets = self.revoked_users.get(&certificate.user);
-            let revoked_in_registry = registry.revoked_users.get(&certificate.user);
-            let issued_at = certificate.expires - certificate.life_seconds;
-            certificate.is_revoked |=
-                revoked_in_secrets > revoked_in_registry && revoked_in_secrets >= Some(&issued_at);
-        }
-        registry.revoked_users.extend(self.revoked_users.clone());
-        registry.machines.retain(|entry| !self.revoked_machines.contains(&entry.hash));
-        for hash in self.revoked_machines.clone() {
-            registry.machines.push(proto::message!(Machine { hash: hash, is_revoked: true }));
-        }
-        for (serial, (user, expires)) in self.revoked_certificates.clone() {
-            match registry.certificates.iter_mut().find(|entry| entry.serial == serial) {
-                Some(listed) => listed.is_revoked = true,
-                None => registry.certificates.push(proto::message!(Certificate {
-                    serial: serial,
-                    user: user,
-                    expires: expires,
-                    is_revoked: true
-                })),
-            }
-        }
+        let machines = self
+            .revoked_machines
+            .iter()
+            .map(|hash| proto::message!(Machine { hash: hash.clone(), is_revoked: true }));
+        let certificates = self.revoked_certificates.iter().map(|(serial, (user, expires))| {
+            proto::message!(Certificate {
+                serial: serial.clone(),
+                user: user.clone(),
+                expires: *expires,
+                is_revoked: true
+            })
+        });
+        registry.adopt_revocations(&proto::message!(Registry {
+            machines: machines.collect(),
+            certificates: certificates.collect(),
+            revoked_users: self.revoked_users.clone()
+        }));
     }
 
     /// Returns the CAs with their keys.

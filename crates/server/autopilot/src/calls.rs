@@ -289,7 +289,7 @@ fn export_cas(
 ) -> Result<(String, Vec<String>), Status> {
     if pilot.is_voter() && !pilot.machine_dir()?.can_sign() {
         warn!("saving a backup without the authorities, whose keys this voter lacks");
-        return Ok(Default::default());
+        return Ok((String::new(), Vec::from_iter(pilot.ca_state()?.leaked_recipients)));
     }
     // Read the keys and the leaked recipients from the same keyring, because a CA rotation may be
     // starting.

@@ -289,10 +289,18 @@ impl World {
         }
         // Simulate an external backup timer that still encrypts to the first key.
         let timer = self.dir.path().join(format!("timer-{}", self.model.backups.len()));
-        run_for_stderr(
-            &etcdctl,
-            &format!("backup save {} --encrypt-to={}", timer.display(), self.keys[0].recipient()),
-        );
+        let first_key = self.keys[0].recipient();
+        let saved = etcdctl.try_run(&[
+            "backup",
+            "save",
+            &timer.to_string_lossy(),
+            "--encrypt-to",
+            &first_key,
+        ]);
+        match self.keys.len() {
+            1 => drop(saved.expect("no key has leaked")),
+            _ => assert!(saved.expect_err("the key is replaced").contains("has leaked")),
+        }
         self.save();
         put_and_wait_for_backup(&etcdctl, "rotating", &self.backup_target);
     }

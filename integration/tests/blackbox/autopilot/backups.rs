@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
 
-use integration::{Cluster, Server, succeed};
+use integration::{Cluster, Machine, Server, free_address, succeed};
 use tempfile::TempDir;
 
 use super::{
@@ -92,6 +92,31 @@ fn backups_continue_through_failures_and_no_empty_cluster_replaces_them() {
     cluster.members[1..].iter_mut().for_each(|member| member.wait_until_ready());
     assert_eq!(etcdctl.run(&["get", "second"]).trim(), "second\nprecious");
     assert!(put_and_wait_for_backup(&etcdctl, "third", &target) > before + 1_000_000_000);
+}
+
+#[test]
+fn backup_commands_on_a_machine_use_the_target_and_the_key_of_its_cluster() {
+    let mut machine = Machine::new("a");
+    let targets = [(); 2].map(|()| TempDir::new().expect("there is room"));
+    let [first, second] = targets.each_ref().map(|it| it.path().display().to_string());
+    machine.init(&["--", "--backup-target", &first, "--backup-encrypt-to", RECIPIENT]);
+    machine.wait_for("saved a backup");
+    let directory = machine.file("");
+    let etcdctl = |arguments: &[&str]| {
+        let mut command = Command::new(Server::under_test().sibling("etcdctl"));
+        let output = command.env("ETCDD_DIR", &directory).args(arguments).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let saved = etcdctl(&["backup", "save"]);
+    assert!(saved.starts_with("Saved backup 2") && saved.contains("encrypted"), "{saved}");
+    let elsewhere = etcdctl(&["backup", "save", &format!("--endpoints={}", free_address())]);
+    assert!(elsewhere.contains("expects one argument"), "{elsewhere}");
+
+    machine.etcdctl().run(&["config", "set", &format!("backup-target={second}")]);
+    let lists_second = || etcdctl(&["backup", "list"]) == etcdctl(&["backup", "list", &second]);
+    harness::until("the machine knows the new target", lists_second);
+    machine.stop();
+    assert!(lists_second());
 }
 
 #[test]

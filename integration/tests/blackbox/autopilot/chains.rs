@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use integration::{Cluster, Etcdctl, Member, Server};
 use jiff::Timestamp;
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
@@ -137,8 +138,7 @@ fn a_time_before_a_forced_start_selects_backups_with_writes_that_the_survivor_lo
     let mut time = String::new();
     recorded_time(&etcdctl);
     roll_back_disk(&mut cluster.members[0], &etcdctl, || {
-        let saved = etcdctl.json(&save)["time"].as_str().unwrap().parse::<Timestamp>().unwrap();
-        time = format!("--time={}", saved + Duration::from_millis(1));
+        time = format!("--time={}", etcdctl.json(&save)["time"].as_str().unwrap());
     });
     force_new_cluster(&mut cluster.members[0]);
     recorded_time(&etcdctl);
@@ -186,7 +186,7 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
 }
 
 #[test]
-fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
+fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_fails() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     set_faults(&mut cluster, 0, &["FAULT_CLOCK_AHEAD_S=-600"]);
     cluster.start_all();
@@ -200,10 +200,16 @@ fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
         let mut save = Command::new(&etcdctl.path);
         save.env("LD_PRELOAD", cluster.path().join("machine.so"));
         save.env("FAULT_CLOCK_AHEAD_S", ahead_s).args(["backup", "save", &target, &endpoint]);
-        integration::succeed(&mut save);
-        let restore = ["backup", "restore", &target, &file, "--time=2999-01-01T00:00:00Z"];
-        let stderr = String::from_utf8(etcdctl.output(&restore, "").stderr).unwrap();
-        assert_eq!(stderr.contains("s behind other machines"), member == 0, "{stderr}");
+        let saved: Value = integration::succeed(save.arg("-wjson")).parse().unwrap();
+        let time = saved["time"].as_str().unwrap();
+        let restore = ["backup", "restore", &target, &file, "--time", time];
+        let restored = etcdctl.try_run(&restore);
+        if member == 0 {
+            assert!(restored.unwrap_err().contains("s behind other machines"));
+            etcdctl.run(&[&restore[..], &["--number=1"]].concat());
+        } else {
+            restored.unwrap();
+        }
     }
 
     let target = &cluster.path().join("backups-1").display().to_string();
@@ -255,7 +261,7 @@ fn restoring_a_time_during_a_drill_requires_a_backup_number_even_without_holds()
 }
 
 #[test]
-fn a_backup_from_a_slow_clock_affects_neither_restores_nor_retention() {
+fn a_backup_from_a_slow_clock_needs_its_number_and_does_not_affect_retention() {
     let mut cluster = Cluster::start(1);
     set_faults(&mut cluster, 0, &[]);
     let etcdctl = cluster.own_etcdctl().with_long_timeout();
@@ -272,8 +278,8 @@ fn a_backup_from_a_slow_clock_affects_neither_restores_nor_retention() {
     save.env("FAULT_CLOCK_AHEAD_S", "-2592000").args(["backup", "save", target, "--full"]);
     integration::succeed(save.arg(format!("--endpoints={}", etcdctl.endpoints[0])));
 
-    let verified = etcdctl.run(&["backup", "verify", target, "--time", &time]);
-    assert!(verified.contains("backup 2: revision 2"), "{verified}");
+    let error = etcdctl.try_run(&["backup", "verify", target, "--time", &time]).unwrap_err();
+    assert!(error.contains("ahead of other") && error.contains("--number=2 --rev=2"), "{error}");
     assert_eq!(etcdctl.run(&["backup", "prune", target, "--keep-for=7d"]), "Deleted backups: 0\n");
 }
 
@@ -296,6 +302,22 @@ fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
         .try_run(&["backup", "restore", target, &file, "--time=2999-01-01T00:00:00Z"])
         .unwrap_err();
     assert!(error.contains("out of order") && error.contains("  backup "), "{error}");
+}
+
+#[test]
+fn backups_expire_although_the_member_restarts_before_each() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let flags = ["--backup-target", target, "--backup-interval=1h", "--backup-keep-for=2h"];
+    let mut cluster = Cluster::start_with(1, &flags);
+    for hours in [2, 4, 6, 8, 10] {
+        cluster.members[0].wait_for_log(&["saved a backup", &format!("\"number\":{}", hours / 2)]);
+        cluster.members[0].terminate();
+        set_faults(&mut cluster, 0, &[&format!("FAULT_CLOCK_AHEAD_S={}", hours * 3_600)]);
+        cluster.members[0].start();
+    }
+    let first = backups.path().join("backup-0000000001.json");
+    harness::until("the first backup has expired", || !first.exists());
 }
 
 #[test]

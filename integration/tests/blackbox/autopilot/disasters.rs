@@ -10,7 +10,8 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::{
-    RECIPIENT, identity_files, prepare_with_autopilot, put_and_wait_for_backup, wait_for_roles,
+    RECIPIENT, identity_files, prepare_with_autopilot, put_and_wait_for_backup, rotate,
+    wait_for_roles,
 };
 use crate::migration::put;
 use crate::remedies::check_has_key;
@@ -356,6 +357,37 @@ fn init_warns_if_it_restores_the_backup_of_a_rolled_back_disk() {
     fs::remove_dir_all(machine.file("data")).unwrap();
     let line = machine.spawn(&["init", "--restore", target]).wait_for("is ahead");
     assert!(line.starts_with("Warning: "), "{line}");
+}
+
+#[test]
+fn an_earlier_unencrypted_backup_brings_back_no_revoked_certificate_and_no_retired_ca() {
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let [target, users, old] =
+        ["target", "users", "old"].map(|it| backups.path().join(it).display().to_string());
+    machine.init(&[]);
+    let etcdctl = machine.etcdctl();
+    etcdctl.run(&["user", "add", "app", "--no-password"]);
+    etcdctl.run(&["cert", "issue", "app", &format!("--dir={users}")]);
+    etcdctl.run(&["backup", "save", &target]);
+    etcdctl.run(&["cert", "revoke", "app"]);
+    etcdctl.run(&["backup", "save", &target]);
+    fs::remove_dir_all(machine.stop().file("data")).unwrap();
+    let restore = ["--restore", &target, "--number=1"];
+    machine.init(&restore);
+    let listed = etcdctl.run(&["cert", "list"]);
+    assert!(listed.lines().any(|it| it.contains("app") && it.contains("revoked")), "{listed}");
+
+    machine.stop();
+    copy(&machine.file(""), old.as_ref());
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    rotate(&etcdctl, &["start", "reissue"], &[]);
+    rotate(&etcdctl, &["finish"], &["--yes"]);
+    etcdctl.run(&["backup", "save", &target]);
+    machine.stop();
+    copy(old.as_ref(), &machine.file(""));
+    fs::remove_dir_all(machine.file("data")).unwrap();
+    machine.spawn(&[&["init"], &restore[..]].concat()).wait_for("has retired this machine's CAs");
 }
 
 #[test]

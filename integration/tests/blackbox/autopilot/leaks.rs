@@ -177,10 +177,11 @@ fn ca_start_prompts_for_leaked_credentials_and_revokes_them_first() {
     check_fails(&etcdctl, "config unset backup-encrypt-to", "has leaked");
     let timer_target = a.dir.path().join("timer");
     let save = format!("backup save {} --encrypt-to={leaked}", timer_target.display());
-    assert!(run_for_stderr(&etcdctl, &save).contains("lacks the CAs"));
+    check_fails(&etcdctl, &save, "has leaked");
     put_and_wait_for_backup(&etcdctl, "after", target);
     assert!(new.reveals_ca_key_of(&a, dir.path()));
-    assert!(!old.reveals_ca_key_of(&a, dir.path()) && !old.reveals_ca_key_of(&a, &timer_target));
+    assert!(!old.reveals_ca_key_of(&a, dir.path()));
+    assert_eq!(fs::read_dir(timer_target).unwrap().count(), 0);
 }
 
 #[test]
@@ -308,15 +309,16 @@ fn a_restore_on_a_new_machine_detects_a_leaked_key_from_the_backup() {
     let etcdctl = a.etcdctl();
     let identity = a.dir.path().join("identity");
     etcdctl.run(&["ca", "start", "--leaked-backup-key", &old.recipient()]);
-    run_for_stderr(&etcdctl, &format!("backup save {target} --encrypt-to={}", old.recipient()));
+    etcdctl.run(&["backup", "save", target, "--encrypt-to", &new.recipient()]);
     a.stop();
-    fs::write(&identity, old.private()).unwrap();
+    fs::write(&identity, new.private()).unwrap();
     let identity = identity.to_str().unwrap();
     let mut fresh = Machine::new("fresh");
     let restore =
         ["--restore", target, "--identity-file", identity, "--", "--backup-target", other];
-    check_leaked_key_is_rejected(&fresh, &restore);
-    fresh.init(&[&restore[..], &["--backup-encrypt-to", &new.recipient()]].concat());
+    let leaked = ["--backup-encrypt-to", &old.recipient()];
+    check_leaked_key_is_rejected(&fresh, &[&restore[..], &leaked].concat());
+    fresh.init(&restore);
     until("a backup", || new.reveals_ca_key_of(&fresh, dirs[1].path()));
     assert!(!old.reveals_ca_key_of(&fresh, dirs[1].path()));
 }
@@ -342,11 +344,6 @@ fn a_restore_of_an_earlier_point_needs_the_newest_key() {
     etcdctl.run(&["ca", "start", "--new-backup-key", &new.recipient()]);
     ["reissue", "finish"].iter().for_each(|step| _ = etcdctl.run(&["ca", step]));
     put_and_wait_for_backup(&etcdctl, "after", target);
-    // A forgotten external timer saves the newest backup with the leaked key, so that backup omits
-    // the CAs.
-    etcdctl.run(&["config", "set", "backup-interval=1h"]);
-    etcdctl.run(&["put", "last", "1"]);
-    run_for_stderr(&etcdctl, &format!("backup save {target} --encrypt-to={}", old.recipient()));
     fs::remove_dir_all(a.stop().file("data")).unwrap();
 
     fs::write(&identity, old.private()).unwrap();

@@ -481,6 +481,11 @@ fn a_repair_starts_a_new_chain_and_marks_the_members_backups_as_suspect() {
     assert_eq!(target.numbers_where(&etcdctl, "suspect", &true.into()), [1]);
     let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
     assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
+    let error = target.restore_keys(&etcdctl, &["--rev=2"]).unwrap_err();
+    assert!(
+        error.contains("later found corrupt") && error.contains("--number=1 --rev=2"),
+        "{error}"
+    );
 
     // The backup stays marked as suspect without a hold, and after another cluster has saved the
     // newest backup.

@@ -131,7 +131,8 @@ fn a_slow_backup_is_timestamped_when_its_data_was_captured() {
     let during = succeed(Command::new("date").args(["--utc", "+%FT%T.%NZ"]));
     release.call_once(|| ());
     assert!(saving.wait(WAIT_MAX).expect("it exits").success(), "{}", saving.tail(5));
-    fixture.backup(&format!("restore restored.db --time={during}"));
+    let saved = fixture.backup("list")[0]["time"].as_str().map(str::parse::<jiff::Timestamp>);
+    assert!(saved.unwrap().unwrap() <= during.trim().parse().unwrap());
 }
 
 fn wait_for_download(fixture: &BackupFixture) {

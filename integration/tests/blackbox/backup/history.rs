@@ -99,6 +99,35 @@ fn a_time_restores_the_state_between_two_backups() {
 }
 
 #[test]
+fn a_time_that_no_backup_covers_fails_with_the_command_for_the_nearest_point() {
+    for fixture in [BackupFixture::start(), BackupFixture::with_etcd(Tools::installed().etcd_3_7())]
+    {
+        fixture.run("put k saved");
+        fixture.save("first");
+        fixture.run("put k unsaved");
+        let restore = format!("restore out --time={}", jiff::Timestamp::now());
+        let error = fixture.try_backup(&restore).unwrap_err();
+        assert!(error.contains("is after the last backup"), "{error}");
+        let command = crate::doctor::commands_in(&error).next().expect("it has a command");
+        assert_eq!(command, "etcdctl backup restore backups out --number=1");
+    }
+}
+
+#[test]
+fn a_time_between_backups_of_etcd_is_restored_only_if_no_key_has_changed() {
+    let fixture = BackupFixture::with_etcd(Tools::installed().etcd_3_7());
+    let mut restores = Vec::new();
+    for kind in ["first", "changes"] {
+        fixture.save(kind);
+        restores.push(format!("restore {kind} --time={}", jiff::Timestamp::now()));
+    }
+    fixture.run("put k later");
+    fixture.save("changes");
+    assert_eq!(fixture.backup(&restores[0])[0]["number"], 1);
+    fixture.check_fails(&restores[1], "--number=2");
+}
+
+#[test]
 fn a_time_restores_the_users_and_leases_from_before_an_incident() {
     let mut fixture = BackupFixture::start();
     let lease = fixture.ctl.json(&["lease", "grant", "100000"])["ID"].as_i64().expect("a number");

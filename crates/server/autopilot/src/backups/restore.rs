@@ -195,14 +195,13 @@ async fn write_snapshot(
     let source_config = source_config(target, config);
     let point = restore_point(config)?;
     let store = open_to_restore(&source_config)?.with_scratch(scratch.to_owned());
+    let add_nearest = |error: backup::Error| error.with_nearest_flags(flag_prefix(config));
     let source_newest = newest(&source_config).await?;
     // An unreadable target must not prevent a restore from another source, if the cluster will not
     // save to it.
     let target_newest =
         newest(target).await.or_else(|cause| if target.saves { Err(cause) } else { Ok(None) })?;
     if let Some(target_newest) = target_newest.as_ref().filter(|_| target.saves) {
-        let selected = backup::select(&store, point).await;
-        let selected = selected.map_err(BackupTaskError::NoSuchPoint)?;
         // A relative time selects a different point on each run, so comparing restore points cannot
         // show whether the flag was used before. Assume that it was if the cluster has ever been
         // restored. The timeline's ancestors list the cluster's restores and forced starts.
@@ -215,8 +214,13 @@ async fn write_snapshot(
         // The restore flags may be left over from an earlier disaster recovery. They must not
         // discard the writes that were backed up since then.
         if source_newest.as_ref().map(|manifest| manifest.time) != Some(target_newest.time)
-            || was_restored_before(&selected, target_newest)
             || may_be_left_over
+            || was_restored_before(
+                &backup::select(&store, point)
+                    .await
+                    .map_err(|error| BackupTaskError::NoSuchPoint(add_nearest(error)))?,
+                target_newest,
+            )
         {
             return Err(BackupTaskError::MayRepeatRestore(target_newest.number));
         }
@@ -235,7 +239,8 @@ async fn write_snapshot(
     if !config.skips_hash_check {
         options.hash_check = Some((&has_hash, &skip_flag));
     }
-    let restored = backup::restore(&store, &scratch.join("snapshot"), options).await?;
+    let restored =
+        backup::restore(&store, &scratch.join("snapshot"), options).await.map_err(add_nearest)?;
     for warning in &restored.warnings {
         match config.is_interactive {
             true => eprintln!("Warning: {warning}"),

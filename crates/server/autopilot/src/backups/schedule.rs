@@ -307,7 +307,12 @@ impl BackupScheduler {
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
             allow_new_cluster: false,
-            scheduled: Some(ScheduledSave { waited, is_damaged, was_overtaken }),
+            scheduled: Some(ScheduledSave {
+                waited,
+                interval: self.config.interval,
+                is_damaged,
+                was_overtaken,
+            }),
         };
         let started = self.started.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
@@ -322,9 +327,6 @@ impl BackupScheduler {
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
         self.pilot.handle.cluster().record_incident(&Incident::Backup(text), &kind);
-        if let Some(name) = saved.leaked_recipient {
-            warn!("recipient" = name, "saved a backup without the CAs, because a key has leaked");
-        }
         if let Some(reason) = saved.identity_error {
             warn!("error" = %reason, "failed to commit a backup's identity");
         }

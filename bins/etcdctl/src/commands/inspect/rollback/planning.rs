@@ -274,7 +274,7 @@ fn select_revision(
     };
     let selection = call.block_on(backup::select(store, point))?.map_err(|error| {
         let hint = "`etcdctl backup list` shows the saved revisions";
-        CliFailure::new(ExitKind::Error, format!("{error}; {hint}"))
+        CliFailure::new(ExitKind::Error, format!("{}; {hint}", error.with_nearest_flags("--")))
     })?;
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     Ok(selection)
