@@ -155,6 +155,7 @@ pub async fn save(
     let mut backup = Manifest { extension, ..backup };
     finish_data(store, source, &mut backup, (draft, &staged)).await?;
     let previous_identity = previous.as_ref().and_then(|previous| previous.provenance().identity);
+    let previous_time = previous.as_ref().and_then(Manifest::scheduled_time);
     if let Some(previous) = previous.filter(|_| kind == BackupKind::Changes) {
         backup.chain = ChainSummary {
             changes_bytes: previous.chain.changes_bytes.saturating_add(backup.bytes),
@@ -166,9 +167,7 @@ pub async fn save(
     }
     store.put_data_file(&backup, staged).await?;
     let identity_error = commit_identity(source, previous_identity, &mut backup).await.err();
-    // The time spent on saving counts for the backup clock. For a large database it can be most of
-    // the interval, so without it the clock would barely advance, and no backup would expire.
-    let elapsed = options.scheduled.map(|_| started.elapsed());
+    let elapsed = options.scheduled.map(|it| it.counted_time(&backup, previous_time, started));
     let saved = commit(store, backup, elapsed.unwrap_or_default(), hold).await?;
     let mut release_error = None;
     // A failure to release the holds is not fatal, so that a new cluster can take over the store
@@ -181,6 +180,24 @@ pub async fn save(
     }
     let cleanup_error = release_error.or(saved.cleanup_error).or(stale_files_error);
     Ok(SaveOutcome { cleanup_error, identity_error, ..saved })
+}
+
+impl ScheduledSave {
+    /// Returns how far `backup` advances the clock that it has copied from the previous backup.
+    /// `previous` is the time of the last scheduled backup, and this save has `started` earlier.
+    fn counted_time(
+        self,
+        backup: &Manifest,
+        previous: Option<Timestamp>,
+        started: Instant,
+    ) -> Duration {
+        // The wait counts only if the member has measured it from this same value.
+        let (from_ms, waited) = self.waited;
+        let waited = if from_ms == backup.clock().elapsed_ms { waited } else { Duration::ZERO };
+        let wall_age = previous.and_then(|it| backup.time.duration_since(it).try_into().ok());
+        // For a large database, the save itself can take most of the interval.
+        counted_time(waited + started.elapsed(), wall_age.unwrap_or_default(), self.interval)
+    }
 }
 
 impl BackupPlan {
@@ -243,15 +260,7 @@ impl BackupPlanner<'_> {
             manual.scheduled_ms = previous.scheduled_time().map(Timestamp::as_millisecond);
             manual.is_confirmed |= previous.is_target_confirmed();
         }
-        // Advance the backup clock only if the member has measured its wait from this same value.
-        let clock = previous.clock();
-        let waited = options.scheduled.map(|it| it.waited).filter(|it| it.0 == clock.elapsed_ms);
-        let wall_age = previous.scheduled_time().map(|time| Timestamp::now().duration_since(time));
-        plan.extension.clock = clock.advanced_by(counted_time(
-            waited.unwrap_or_default().1,
-            wall_age.and_then(|age| age.try_into().ok()).unwrap_or_default(),
-            options.scheduled.map_or(Duration::ZERO, |scheduled| scheduled.interval),
-        ));
+        plan.extension.clock = previous.clock();
         Ok(plan)
     }
 
