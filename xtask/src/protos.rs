@@ -80,10 +80,11 @@ const SPLICED_METHODS: [(&str, &str); 6] = [
 
 /// The messages that contain passwords, password hashes or tokens. `src/secrets.rs` implements a
 /// redacting `Debug` for them.
-const SECRET_MESSAGES: [&str; 9] = [
+const SECRET_MESSAGES: [&str; 10] = [
     ".authpb.User",
     ".etcdd.autopilot.v1.BackupFactsResponse",
     ".etcdd.autopilot.v1.CaRotateRequest",
+    ".etcdd.autopilot.v1.SettingsRecord",
     ".etcdd.autopilot.v1.TokenCreateResponse",
     ".etcdserverpb.AuthUserAddRequest",
     ".etcdserverpb.AuthUserChangePasswordRequest",

@@ -10,11 +10,11 @@
 
 use std::path::{Path, PathBuf};
 
-use backup::{BackupSelection, BackupStore, Identities, RestoreOptions, RestorePoint};
+use backup::{BackupSelection, BackupStore, Catalog, Identities, RestoreOptions, RestorePoint};
 use client::Client;
 use tokio::runtime::Runtime;
 
-use crate::failure::{CliFailure, ExitKind};
+use crate::failure::CliFailure;
 use crate::features::{BACKUP, FILES};
 use crate::flags::{Flag, FlagType, ParsedArgs};
 use crate::signals;
@@ -121,12 +121,13 @@ impl OfflineSource {
     /// compacted in that backup, restores `revision` from an earlier one instead.
     pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, CliFailure> {
         if let Some(store) = self.backups()? {
-            let BackupSelection { backup: newest, warnings, .. } =
-                runtime.block_on(backup::select(&store, RestorePoint::Newest))?;
+            let BackupSelection { backup: newest, warnings, .. } = runtime
+                .block_on(select(&store, RestorePoint::Newest))
+                .map_err(explain_alternatives)?;
             warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
             let point = match (1..newest.compact_revision).contains(&revision) {
                 true => RestorePoint::Revision(revision, None),
-                false => RestorePoint::Number(newest.number),
+                false => RestorePoint::Backup(newest.name()),
             };
             return open_backup(runtime, &store, point);
         }
@@ -156,18 +157,26 @@ pub(crate) fn open_backup(
             runtime
                 .block_on(backup::restore(store, file, options))
                 .map(drop)
-                .map_err(explain_nearest)
+                .map_err(explain_alternatives)
         };
         Ok(Client::over(files::temporary_snapshot(restore)??))
     })
 }
 
-/// Adds the way to the nearest point to the error of a command that only reads from backups.
-pub(crate) fn explain_nearest(error: backup::Error) -> CliFailure {
-    let Some(point) = error.nearest() else { return error.into() };
-    let flags = point.flags("--").join(" ");
-    let advice = format!("`etcdctl backup restore TARGET FILE {flags}` saves the nearest point");
-    CliFailure::new(ExitKind::Error, format!("{error}; {advice}"))
+/// Resolves a restore point in a backup target.
+pub(crate) async fn select(
+    store: &BackupStore,
+    point: RestorePoint,
+) -> Result<BackupSelection, backup::Error> {
+    Catalog::read(store).await?.select(point).await
+}
+
+/// Adds the way to each alternative to the error of a command that only reads from backups.
+pub(crate) fn explain_alternatives(error: backup::Error) -> CliFailure {
+    let advice = |point: RestorePoint| {
+        format!("save it with `etcdctl backup restore TARGET FILE {}`", point.flags("--").join(" "))
+    };
+    error.with_alternatives(advice).into()
 }
 
 /// Calls `open` after preparing the process to read a temporary copy of the data. The client has no

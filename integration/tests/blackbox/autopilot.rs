@@ -5,7 +5,7 @@ mod access;
 mod access_model;
 mod applications;
 mod backups;
-mod chains;
+pub(crate) mod chains;
 mod disasters;
 mod files;
 pub(crate) mod identities;
@@ -144,7 +144,7 @@ pub(crate) fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
 
 /// Waits until the output of a command has a line with all these texts.
 #[track_caller]
-fn wait_for_line(etcdctl: &Etcdctl, arguments: &[&str], texts: &[&str]) {
+pub(crate) fn wait_for_line(etcdctl: &Etcdctl, arguments: &[&str], texts: &[&str]) {
     eventually(WAIT_MAX, &format!("{texts:?}"), || {
         let output = etcdctl.try_run(arguments)?;
         let has_all = |line: &str| texts.iter().all(|text| line.contains(text));

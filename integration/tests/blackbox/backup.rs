@@ -5,9 +5,10 @@ mod files;
 mod history;
 mod s3;
 mod sources;
+mod tree;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
@@ -41,6 +42,10 @@ impl BackupFixture {
     fn with_cluster(cluster: Cluster) -> Self {
         fs::create_dir(cluster.path().join("tmp")).expect("created");
         let ctl = cluster.own_etcdctl();
+        // A new cluster enables incremental backups a moment after it starts to serve.
+        if cluster.members[0].server().path == Server::under_test().path {
+            crate::autopilot::wait_for_line(&ctl, &["upgrade", "status"], &["next: nothing"]);
+        }
         let etcdutl = Server::under_test().sibling("etcdutl");
         Self { cluster, ctl, etcdutl, target: "backups".into(), env: Vec::new() }
     }
@@ -49,12 +54,11 @@ impl BackupFixture {
         self.cluster.path().join(name).display().to_string()
     }
 
+    /// Returns the sorted paths of the files below `dir`, relative to it.
     fn file_names(&self, dir: &str) -> Vec<String> {
-        let entries = fs::read_dir(self.path(dir)).expect("the folder exists");
-        let mut names: Vec<_> =
-            entries.map(|entry| entry.expect("listed").file_name().display().to_string()).collect();
-        names.sort();
-        names
+        let dir = self.path(dir);
+        let relative = |it: &PathBuf| it.strip_prefix(&dir).expect("inside").display().to_string();
+        files_below(dir.as_ref()).iter().map(relative).collect()
     }
 
     /// Runs `etcdctl` commands that are separated by semicolons, and returns their output.
@@ -156,6 +160,23 @@ impl BackupFixture {
         succeed(restore.arg("--data-dir").arg(&member.data_dir));
         member.start();
     }
+}
+
+/// Returns the sorted files below a directory, which a prune may be deleting.
+pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+    let files = entries.flat_map(|it| if it.is_dir() { files_below(&it) } else { vec![it] });
+    let mut files = Vec::from_iter(files);
+    files.sort();
+    files
+}
+
+/// Returns the manifest of a backup with this number, if the target has one.
+pub(crate) fn manifest_path(target: impl AsRef<Path>, number: u64) -> Option<PathBuf> {
+    files_below(target.as_ref()).into_iter().find(|path| {
+        let name = path.file_name().expect("it is a file").to_string_lossy();
+        name.starts_with(&format!("backup-{number:010}")) && name.ends_with(".json")
+    })
 }
 
 fn parse_json_lines(lines: &[u8]) -> Vec<Value> {
@@ -322,15 +343,16 @@ fn every_restored_key_has_its_lease() {
 }
 
 #[test]
-fn user_changes_start_a_new_chain() {
+fn an_incremental_backup_has_the_changed_users() {
     let mut fixture = BackupFixture::start();
+    fixture.run("user add deleted:word");
     fixture.save("first");
     fixture.run("user add root:secret; role add root; user grant-role root root");
-    fixture.save("auth_changed");
-    fixture.run("auth enable");
+    fixture.save("changes");
+    fixture.run("user delete deleted; auth enable");
     fixture.check_fails("save", "user name is empty");
     fixture.ctl.flags = vec!["--user=root:secret".into()];
-    fixture.save("auth_changed");
+    fixture.save("changes");
     fixture.run("put k v --dial-timeout=30s");
     fixture.save("changes");
     fixture.ctl.flags.clear();
@@ -338,6 +360,17 @@ fn user_changes_start_a_new_chain() {
     fixture.roll_back("");
     assert!(fixture.ctl.try_run(&["get", "k"]).is_err());
     assert_eq!(fixture.run("get k --user=root:secret"), "k\nv\n");
+    assert_eq!(fixture.run("user list --user=root:secret"), "root\n");
+    fixture.roll_back("--number=2");
+    assert_eq!(fixture.run("user list"), "deleted\nroot\n");
+}
+
+#[test]
+fn user_changes_on_etcd_start_a_new_chain() {
+    let fixture = BackupFixture::with_etcd(Tools::installed().etcd_3_7());
+    fixture.save("first");
+    fixture.run("user add app:word");
+    fixture.save("auth_changed");
 }
 
 #[test]
@@ -347,7 +380,7 @@ fn backups_of_divergent_histories_are_not_mixed() {
     fixture.save("first");
     // The extra deletes advance the Raft index, so that only the data reveals the restore.
     let rewrite = |fixture: &mut BackupFixture, commands: &str, requests: usize| {
-        fixture.roll_back("--rev=2");
+        fixture.roll_back("--rev=2 --number=1");
         fixture.run(&format!("{commands}{}", "; del absent".repeat(requests)));
     };
     let save_new = |fixture: &BackupFixture| {
@@ -358,15 +391,15 @@ fn backups_of_divergent_histories_are_not_mixed() {
     save_new(&fixture);
     rewrite(&mut fixture, "put b 2; put c 2; compaction 2", 20);
     save_new(&fixture);
-    assert_eq!(fixture.backup("restore out --rev=4")[0]["number"], 3);
-    // Only the timeline (the ID of the cluster's history) reveals this restore: the last key is
-    // equal, and the hashes are not comparable.
+    fixture.check_fails("restore out --rev=4", "has several tips");
+    assert_eq!(fixture.backup("restore out --rev=4 --number=3")[0]["number"], 3);
+    // The data does not reveal this restore: the last key is equal, and the hashes are not
+    // comparable.
     rewrite(&mut fixture, "put b 3; put c 2; compaction 3", 30);
     save_new(&fixture);
 
     let mut other = BackupFixture::start();
     other.target = fixture.path("backups");
-    other.check_fails("save --keep=1", "pass --new-cluster");
     assert_eq!(other.backup("save --new-cluster")[0]["kind"], "new_history");
     other.check_fails("restore out --rev=3", "has no backup with revision 3");
     assert_eq!(other.backup("restore out --rev=3 --number=2")[0]["number"], 2);
@@ -409,5 +442,7 @@ fn retention_deletes_whole_chains() {
     fixture.verify("--number=3");
     fixture.backup("prune --keep-for=1ns");
     assert_eq!(fixture.numbers(), [5, 6]);
-    assert_eq!(fixture.file_names("backups").len(), 5);
+    // Besides two backups, there are the foreign file and the markers of the chain and the format.
+    assert_eq!(fixture.file_names("backups").len(), 7);
+    assert_eq!(fs::read_dir(fixture.path("backups")).expect("listed").count(), 3);
 }

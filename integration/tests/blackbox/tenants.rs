@@ -173,7 +173,7 @@ fn backups_keep_limits_and_etcd_restores_them() {
     run_with_retries(&ctl, "quota set a/ --keys=2");
     let limit = run(&ctl, "limit set ann --watchers=3");
     assert_eq!(limit, "\"ann\": requests per second unlimited, watchers 3\n");
-    assert_eq!(save(), "limits_changed");
+    assert_eq!(save(), "changes");
     run(&ctl, "put a/2 v");
     assert_eq!(save(), "changes");
     ctl.run(&["backup", "restore", &target, &file.display().to_string()]);

@@ -257,8 +257,7 @@ fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
     for _ in 0..20 {
         v2.expect("DELETE /keys/a", 404);
     }
-    let refusal = etcdctl.try_run(&save).expect_err("the data is lost");
-    assert!(refusal.contains("pass --new-cluster"), "{refusal}");
+    assert!(etcdctl.run(&save).contains("restored or replaced"));
 }
 
 #[test]

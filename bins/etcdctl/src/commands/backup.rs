@@ -1,21 +1,20 @@
 //! The `backup` commands, which etcd's `etcdctl` does not have.
 //!
-//! The `backup` crate defines targets, chains and holds. Retention does not delete held backups
-//! until `--new-cluster` releases them.
+//! The `backup` crate defines targets, chains and tips.
 
 use std::env;
 use std::time::Duration;
 
 use backup::{
-    BackupStore, BucketOptions, Identities, Manifest, PastTime, Recipients, RestoreOptions,
-    RestorePoint, RetentionPolicy, SaveOptions, StoreOverview,
+    BackupName, BackupStore, BucketOptions, Catalog, Identities, Manifest, PastTime, Recipients,
+    RestoreOptions, RestorePoint, RetentionPolicy, SaveOptions,
 };
 use go::{format_size, quote};
 use jiff::ZonedDateTime;
 use pki::Variables;
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::BackupProblemKind;
-use serde_json::json;
+use recovery::BackupProblemKind;
+use serde_json::{Value, json};
 use tools::inspect::LEASE_TTL_MAX_S;
 
 use crate::call::CommandCall;
@@ -51,9 +50,13 @@ pub(crate) static SAVE_FLAGS: [Flag; 6] = [
         .default("24h"),
     KEEP,
     KEEP_FOR,
-    NEW_CLUSTER,
+    Flag::new("new-cluster", FlagType::Bool, "retire the tips of all other clusters in the target"),
 ];
-pub(crate) static PRUNE_FLAGS: [Flag; 3] = [KEEP, KEEP_FOR, NEW_CLUSTER];
+pub(crate) static PRUNE_FLAGS: [Flag; 3] = [
+    KEEP,
+    KEEP_FOR,
+    Flag::new("new-cluster", FlagType::Bool, "let the backups of retired tips expire"),
+];
 pub(crate) static RESTORE_FLAGS: [Flag; 6] = [
     IDENTITY,
     Flag::new("lease-ttl", FlagType::Int, "TTL in seconds for leases whose own TTL is unknown")
@@ -68,12 +71,8 @@ pub(crate) static VERIFY_FLAGS: [Flag; 4] = [IDENTITY, NUMBER, REVISION, TIME];
 const KEEP: Flag =
     Flag::new("keep", FlagType::Int, "keep this many full backups with their changes");
 const KEEP_FOR: Flag = Flag::new("keep-for", FlagType::Period, "keep the backups of this period");
-const NEW_CLUSTER: Flag = Flag::new(
-    "new-cluster",
-    FlagType::Bool,
-    "accept a restored or replaced cluster, and release all holds",
-);
-const NUMBER: Flag = Flag::new("number", FlagType::Int, "use the backup with this number");
+const NUMBER: Flag =
+    Flag::new("number", FlagType::String, "use the backup with this number or name");
 const REVISION: Flag = Flag::new("rev", FlagType::Int, "use exactly this revision");
 const TIME: Flag = Flag::new(
     "time",
@@ -94,8 +93,12 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let retention = retention(call)?;
     let flags = &call.flags;
     let full_every = if flags.bool("full") { Duration::ZERO } else { flags.duration("full-every") };
-    let options =
-        SaveOptions { full_every, allow_new_cluster: flags.bool("new-cluster"), scheduled: None };
+    let options = SaveOptions {
+        full_every,
+        keep_for: flags.duration("keep-for"),
+        retires_others: flags.bool("new-cluster"),
+        scheduled: None,
+    };
     if flags.is_set("encrypt-to") && flags.strings("encrypt-to").is_empty() {
         return Err(CliFailure::bad_arguments("--encrypt-to must name a recipient"));
     }
@@ -109,49 +112,56 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
         && let Some(retention) = retention.filter(|_| error.is_out_of_space())
     {
         eprintln!("Warning: deleting expired backups to make room for the next attempt");
-        apply_retention(call, &store, retention)?;
+        let catalog = run_interruptible(call, Catalog::read(&store))?;
+        // Without a new backup, nothing shows which of several lines is this cluster's.
+        if !catalog.has_several_live_tips() {
+            apply_retention(call, &store, retention)?;
+        }
     }
     let saved = saved?;
-    print_output(call, format!("Saved {}", describe(&saved.backup)), saved.backup.to_json())?;
-    if let Some(reason) = saved.hold_reason {
-        eprintln!(
-            "Warning: it is unknown whether this backup continues the earlier ones: {reason}"
-        );
-        warn_about_holds(call, &name, &run_interruptible(call, backup::overview(&store))?)?;
-    }
-    if let Some(reason) = saved.identity_error {
-        eprintln!("Warning: the backup is saved, but the cluster has not recorded it: {reason}");
+    print_backup(call, format!("Saved {}", describe(&saved.backup)), &saved.backup, Vec::new())?;
+    if saved.has_seen_branch {
+        warn_about_tips(call, &name, &run_interruptible(call, Catalog::read(&store))?)?;
     }
     if let Some(reason) = saved.cleanup_error {
         eprintln!("Warning: {reason}");
     }
-    retention.map_or(Ok(()), |retention| apply_retention(call, &store, retention))
+    let own_newest = Some(&saved.backup);
+    retention
+        .map_or(Ok(()), |it| apply_retention(call, &store, RetentionPolicy { own_newest, ..it }))
 }
 
 pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
     let ChosenTarget { name, store, .. } = chosen_target(call, "list")?;
     let mut outcome = Ok(());
-    let backups = run_interruptible(call, backup::list(&store))?;
-    let overview = call.block_on(backup::overview(&store))?.unwrap_or_else(|error| {
-        eprintln!("Warning: holds are not shown: {error}");
-        StoreOverview::default()
-    });
-    // Each manifest records the members that were found corrupt. Consecutive manifests often have
-    // the same list for the same timeline (cluster history), so keep only one of them.
-    let mut corruption_reporters = Vec::from_iter(backups.iter().flatten());
-    corruption_reporters.dedup_by_key(|manifest| {
-        (manifest.timeline().id, manifest.provenance().corruptions.clone())
-    });
+    let catalog = run_interruptible(call, Catalog::read(&store))?;
+    let backups = run_interruptible(call, async { Ok(catalog.list().await) })?;
+    let suspects = catalog.suspects(&Vec::from_iter(backups.iter().flatten()));
+    let held = catalog.held();
+    let tips = catalog.tip_states();
     for backup in &backups {
-        match backup {
-            Ok(backup) => print_list_entry(call, backup, &overview, &corruption_reporters)?,
+        let backup = match backup {
+            Ok(backup) => backup,
             Err(error) => {
                 eprintln!("Error: {error}");
                 outcome = Err(CliFailure::silent(ExitKind::Error));
+                continue;
             }
+        };
+        let name = backup.name();
+        let mut labels = Vec::new();
+        if held.contains(&name) {
+            labels.push(("held".to_owned(), "held", json!(true)));
         }
+        if suspects.contains(&name) {
+            labels.push(("from a corrupt or repaired member".to_owned(), "suspect", json!(true)));
+        }
+        if let Some(state) = tips.get(&name).filter(|_| tips.len() > 1).map(|state| state.name()) {
+            labels.push((format!("{state} tip {name}"), "tip", json!(state)));
+        }
+        print_backup(call, describe(backup), backup, labels)?;
     }
-    warn_about_holds(call, &name, &overview)?;
+    warn_about_tips(call, &name, &catalog)?;
     outcome
 }
 
@@ -159,19 +169,20 @@ pub(crate) fn prune(call: &CommandCall) -> Result<(), CliFailure> {
     let [target] = call.exact_arguments("backup prune expects one argument <target>")?;
     let store = store(call, target)?;
     let retention = retention(call)?;
-    let releases_holds = call.flags.bool("new-cluster");
-    if !releases_holds && retention.is_none() {
+    let releases = call.flags.bool("new-cluster");
+    if !releases && retention.is_none() {
         return Err(CliFailure::bad_arguments(
             "backup prune needs --keep or --keep-for, or --new-cluster",
         ));
     }
-    let released =
-        if releases_holds { run_interruptible(call, backup::release_holds(&store))? } else { 0 };
+    let release = async { Catalog::read(&store).await?.release_retired().await };
+    let released = if releases { run_interruptible(call, release)? } else { 0 };
+    warn_about_tips(call, &text(target), &run_interruptible(call, Catalog::read(&store))?)?;
     let Some(retention) = retention else {
         let json = json!({"released": released}).to_string();
         return print_output(call, format!("Backups released from holds: {released}"), json);
     };
-    apply_retention(call, &store, retention)
+    apply_retention(call, &store, RetentionPolicy { may_shorten: true, ..retention })
 }
 
 pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
@@ -225,16 +236,21 @@ pub(crate) fn verify(call: &CommandCall) -> Result<(), CliFailure> {
     print_output(call, format!("Verified backup {number}: {state}"), json.to_string())
 }
 
-/// Returns the problem that keeps retention from deleting backups in `target`, if any. The problem
-/// suggests a command, to which this adds the current S3 flags so that it reaches the same target.
-pub(super) fn retention_problem(
+/// Returns the problem with the tips of `target`, if any. The problem suggests a command, to which
+/// this adds the current S3 flags so that it reaches the same target.
+pub(super) async fn tip_problem(
     call: &CommandCall,
     target: &str,
-    overview: &StoreOverview,
-) -> Option<BackupProblem> {
-    let mut problem = overview.problem(target, overview.newest()?.recipients())?;
-    problem.arguments.extend(explicit_s3_flags(call));
-    Some(problem)
+    catalog: &Catalog<'_>,
+) -> Result<Option<BackupProblem>, backup::Error> {
+    if !catalog.has_branches() {
+        return Ok(None);
+    }
+    let last_saved = catalog.last_saved().await?;
+    let recipients = last_saved.as_ref().map_or(&[][..], Manifest::recipients);
+    let mut problem = catalog.problem(target, recipients).await;
+    problem.iter_mut().for_each(|problem| problem.arguments.extend(explicit_s3_flags(call)));
+    Ok(problem)
 }
 
 /// Returns the S3 flags that were set on the command line, as `--name=value`.
@@ -245,20 +261,17 @@ pub(super) fn explicit_s3_flags(call: &CommandCall) -> impl Iterator<Item = Stri
     })
 }
 
-fn warn_about_holds(
-    call: &CommandCall,
-    target: &str,
-    overview: &StoreOverview,
-) -> Result<(), CliFailure> {
-    let Some(problem) = retention_problem(call, target, overview) else {
+fn warn_about_tips(call: &CommandCall, target: &str, catalog: &Catalog) -> Result<(), CliFailure> {
+    let Some(problem) = run_interruptible(call, tip_problem(call, target, catalog))? else {
         return Ok(());
     };
-    let (summary, advice) = match problem.reason == BackupProblemKind::SecondWriter.name() {
+    let (summary, advice) = match problem.reason == BackupProblemKind::SecondTip.name() {
         true => (
-            "two clusters save to this target",
-            "Stop one of them. Then, with the other cluster as the endpoint",
+            "this target has several tips, so a restore needs a name",
+            "Stop any other cluster that saves here. Then, with the cluster that you keep as the \
+             endpoint",
         ),
-        false => ("some backups are held", "To let them expire"),
+        false => ("the backups of a retired tip are held", "To let them expire"),
     };
     let arguments = Vec::from_iter(problem.arguments.iter().map(String::as_bytes));
     let command = tools::command_line(&call.settings()?.connection_flags(), &arguments);
@@ -269,28 +282,23 @@ fn warn_about_holds(
     Ok(())
 }
 
-/// Prints one line of `backup list`. The backup is marked as suspect if a manifest in
-/// `corruption_reporters` records that the member that saved it was corrupt or was repaired.
-fn print_list_entry(
+/// Prints `line`, or the manifest of `backup` with its name. Each label has a text for the line,
+/// and a field with its value for JSON.
+fn print_backup(
     call: &CommandCall,
+    mut line: String,
     backup: &Manifest,
-    overview: &StoreOverview,
-    corruption_reporters: &[&Manifest],
+    labels: Vec<(String, &str, Value)>,
 ) -> Result<(), CliFailure> {
-    let is_suspect = corruption_reporters.iter().any(|later| backup.is_distrusted_by(later));
-    let mut simple = describe(backup);
-    let mut json = backup.to_json();
-    for (applies, label, field) in [
-        (overview.is_held(backup), "held", "held"),
-        (is_suspect, "from a corrupt or repaired member", "suspect"),
-    ] {
-        if applies {
-            simple += &format!(", {label}");
-            // Insert the field before the closing brace.
-            json.insert_str(json.len() - 1, &format!(",\"{field}\":true"));
-        }
+    let mut fields = format!(",\"name\":\"{}\"", backup.name());
+    for (text, field, value) in labels {
+        line += &format!(", {text}");
+        fields += &format!(",\"{field}\":{value}");
     }
-    print_output(call, simple, json)
+    let mut json = backup.to_json();
+    // Insert the fields before the closing brace.
+    json.insert_str(json.len() - 1, &fields);
+    print_output(call, line, json)
 }
 
 fn apply_retention(
@@ -298,14 +306,7 @@ fn apply_retention(
     store: &BackupStore,
     retention: RetentionPolicy,
 ) -> Result<(), CliFailure> {
-    let backup::PruneOutcome { deleted, held, .. } =
-        run_interruptible(call, backup::prune(store, retention))?;
-    if held > 0 {
-        eprintln!(
-            "Warning: backups that are kept because a later one could not be compared with them: \
-             {held}; if the cluster has not lost data, pass --new-cluster to delete them"
-        );
-    }
+    let deleted = run_interruptible(call, backup::prune(store, retention))?;
     print_output(
         call,
         format!("Deleted backups: {deleted}"),
@@ -314,26 +315,28 @@ fn apply_retention(
 }
 
 /// Runs the `work` of `backup restore` or `backup verify`. If it cannot reach the requested point,
-/// the error has the same command for the nearest one.
+/// the error has the same command for each alternative.
 fn run_restore<T>(
     call: &CommandCall,
     command: &str,
     work: impl Future<Output = Result<T, backup::Error>>,
 ) -> Result<T, CliFailure> {
-    let error = match run_interruptible(call, async { Ok(work.await) })? {
-        Ok(outcome) => return Ok(outcome),
-        Err(error) => error,
+    let advice = |point: RestorePoint| {
+        let mut flags = point.flags("--");
+        flags.extend(explicit_s3_flags(call));
+        let is_set = |flag: &&Flag| call.flags.has(flag.name) && call.flags.is_set(flag.name);
+        flags.extend(RESTORE_FLAGS.iter().filter(is_set).filter_map(|flag| match flag.name {
+            name @ "identity-file" => Some(format!("--{name}={}", call.flags.string(name))),
+            name @ "lease-ttl" => Some(format!("--{name}={}", call.flags.int(name))),
+            name @ "skip-hash-check" => Some(format!("--{name}={}", call.flags.bool(name))),
+            _ => None,
+        }));
+        let mut words = vec![&b"backup"[..], command.as_bytes()];
+        words.extend(call.arguments().iter().map(Vec::as_slice));
+        words.extend(flags.iter().map(String::as_bytes));
+        format!("run `{}`", tools::command_line(&[], &words))
     };
-    let Some(point) = error.nearest() else { return Err(error.into()) };
-    let mut flags = point.flags("--");
-    flags.extend(explicit_s3_flags(call));
-    let identity_file = Some(call.flags.string(IDENTITY.name)).filter(|file| !file.is_empty());
-    flags.extend(identity_file.map(|file| format!("--{}={file}", IDENTITY.name)));
-    let mut words = vec![&b"backup"[..], command.as_bytes()];
-    words.extend(call.arguments().iter().map(Vec::as_slice));
-    words.extend(flags.iter().map(String::as_bytes));
-    let line = tools::command_line(&[], &words);
-    Err(CliFailure::new(ExitKind::Error, format!("{error}\nFor the nearest point, run `{line}`")))
+    run_interruptible(call, async { work.await.map_err(|error| error.with_alternatives(advice)) })
 }
 
 /// Checks the output format, and runs `work` until it completes or a signal arrives.
@@ -430,7 +433,7 @@ fn read_bucket_options(call: &CommandCall, defaults: &Variables) -> BucketOption
     options
 }
 
-fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy>, CliFailure> {
+fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy<'static>>, CliFailure> {
     let chains = positive_flag(call, "keep")?.map(i64::unsigned_abs);
     let period = call.flags.duration("keep-for");
     if call.flags.is_set("keep-for") && period.is_zero() {
@@ -440,6 +443,7 @@ fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy>, CliFailure> 
     Ok(is_enabled.then_some(RetentionPolicy {
         chains: chains.unwrap_or(1),
         period,
+        may_shorten: false,
         own_newest: None,
         clock: None,
     }))
@@ -447,19 +451,22 @@ fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy>, CliFailure> 
 
 fn restore_point(call: &CommandCall) -> Result<RestorePoint, CliFailure> {
     let time = call.flags.is_set("time").then(|| call.flags.string("time"));
-    match (positive_flag(call, "number")?, positive_flag(call, "rev")?, time) {
-        (None, None, None) => Ok(RestorePoint::Newest),
-        (Some(number), None, None) => Ok(RestorePoint::Number(number.unsigned_abs())),
-        (number, Some(revision), None) => {
-            Ok(RestorePoint::Revision(revision, number.map(i64::unsigned_abs)))
-        }
-        (number, None, Some(text)) => {
+    match (backup_name(call)?, positive_flag(call, "rev")?, time) {
+        (name, None, None) => Ok(name.map_or(RestorePoint::Newest, RestorePoint::Backup)),
+        (name, Some(revision), None) => Ok(RestorePoint::Revision(revision, name)),
+        (name, None, Some(text)) => {
             let invalid = |reason| CliFailure::bad_arguments(format!("--time {text:?} {reason}"));
             let time = PastTime::parse_past(text, &ZonedDateTime::now()).map_err(invalid)?;
-            Ok(RestorePoint::Time(time, number.map(i64::unsigned_abs)))
+            Ok(RestorePoint::Time(time, name))
         }
         _ => Err(CliFailure::bad_arguments("--time does not go with --rev")),
     }
+}
+
+/// Returns the value of `--number` if it is set.
+pub(super) fn backup_name(call: &CommandCall) -> Result<Option<BackupName>, CliFailure> {
+    let name = call.flags.is_set("number").then(|| call.flags.string("number").parse());
+    name.transpose().map_err(|reason| CliFailure::bad_arguments(format!("--number {reason}")))
 }
 
 /// Returns the value of an integer flag if it is set. Fails unless the value is positive.

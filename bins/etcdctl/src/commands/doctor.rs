@@ -7,7 +7,7 @@ use tools::doctor::{
 };
 
 use crate::call::CommandCall;
-use crate::commands::backup::{explicit_s3_flags, retention_problem, store};
+use crate::commands::backup::{explicit_s3_flags, store, tip_problem};
 use crate::failure::{CliFailure, ExitKind, write_stdout};
 use crate::features::{BACKUP, DOCTOR};
 use crate::flags::{Flag, FlagType};
@@ -110,25 +110,23 @@ fn inspect_backups(call: &CommandCall) -> Result<BackupTargetInfo, CliFailure> {
     }
     let target = call.flags.string("backup");
     let store = store(call, target.as_bytes())?;
-    let mut backups = match call.block_on(backup::newest_complete(&store))? {
-        Ok(newest) => {
-            let time = newest.time.try_into().map_err(tools::QueryError::other);
-            BackupTargetInfo::new(target.to_owned(), time)
-                .with_cluster_id(newest.cluster_id())
-                .with_timeline(newest.timeline())
-        }
-        Err(error) => {
-            BackupTargetInfo::new(target.to_owned(), Err(tools::QueryError::other(error)))
-        }
-    };
-    let overview = call.block_on(backup::overview(&store))?.map_err(|error| error.to_string());
-    let newest = overview.iter().flat_map(backup::StoreOverview::newest);
-    backups.revision = newest.clone().map(|newest| newest.revision).fold(0, i64::max);
-    let encryption = newest.flat_map(|newest| backup::encryption_flags(newest.recipients()));
-    backups.save_flags = encryption.chain(explicit_s3_flags(call)).collect();
-    backups.problem = overview
-        .map(|overview| retention_problem(call, target, &overview))
-        .map_err(tools::QueryError::other);
+    let summary = call.block_on(async {
+        let catalog = backup::Catalog::read(&store).await?;
+        let newest = catalog.last_complete().await?;
+        let time = newest.time.try_into().map_err(tools::QueryError::other);
+        let mut backups = BackupTargetInfo::new(target.to_owned(), time)
+            .with_cluster_id(newest.cluster_id())
+            .with_timeline(newest.timeline());
+        backups.revision = newest.revision;
+        backups.save_flags = backup::encryption_flags(newest.recipients()).collect();
+        backups.problem =
+            tip_problem(call, target, &catalog).await.map_err(tools::QueryError::other);
+        Ok::<_, backup::Error>(backups)
+    });
+    let mut backups = summary?.unwrap_or_else(|error| {
+        BackupTargetInfo::new(target.to_owned(), Err(tools::QueryError::other(error)))
+    });
+    backups.save_flags.extend(explicit_s3_flags(call));
     Ok(backups)
 }
 

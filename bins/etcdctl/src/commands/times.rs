@@ -3,7 +3,7 @@
 //!
 //! The times come from the time map that members and backups record.
 
-use backup::{BackupSelection, BackupStore, PastTime, RestorePoint};
+use backup::{BackupName, BackupSelection, BackupStore, PastTime, RestorePoint};
 use client::Client;
 use futures_util::future::join_all;
 use jiff::tz::TimeZone;
@@ -176,20 +176,20 @@ impl TimeFlag {
     }
 
     /// Selects the backup and revision that a restore to this time would use, and prints the
-    /// choice. Only backups numbered up to `last_backup` count. `now` is a member's current time,
+    /// choice. Only `last_backup` and its ancestors count. `now` is a member's current time,
     /// if a member is running.
     pub(crate) fn resolve_in_backups(
         self,
         call: &CommandCall,
         store: &BackupStore,
-        last_backup: Option<u64>,
+        last_backup: Option<BackupName>,
         now: Option<i64>,
     ) -> Result<BackupSelection, CliFailure> {
         let now = Timestamp::from_second(now.unwrap_or_else(|| Timestamp::now().as_second()))?;
         let time = self.time.resolve(now);
         let selected =
-            call.block_on(backup::select(store, RestorePoint::Time(time, last_backup)))?;
-        let selection = selected.map_err(crate::offline::explain_nearest)?;
+            call.block_on(crate::offline::select(store, RestorePoint::Time(time, last_backup)))?;
+        let selection = selected.map_err(crate::offline::explain_alternatives)?;
         let revision = selection.revision;
         let number = selection.backup.number;
         let time = format_time(time.as_second());

@@ -42,7 +42,7 @@ pub(super) static FLAGS: [Flag; 18] = [
         "file with the age key of the backups; it is not stored",
     ),
     context::NAME,
-    Flag::new("number", FlagType::Int, "restore the backup with this number"),
+    Flag::new("number", FlagType::String, "restore the backup with this number or name"),
     context::PORT,
     Flag::new(
         "restore",
@@ -178,10 +178,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
 /// Returns the text that identifies a restore in the marker files. A different restore point in the
 /// same target is a different restore.
 fn restore_marker(ctx: &SetupContext<'_>, target: &str) -> String {
-    let point = ["number", "rev"].map(|name| ctx.flags.int(name));
-    match (point, ctx.flags.string("time")) {
-        ([0, 0], "") => target.to_owned(),
-        ([number, revision], time) => format!("{target}\n{number} {revision} {time}"),
+    match (ctx.flags.string("number"), ctx.flags.int("rev"), ctx.flags.string("time")) {
+        ("", 0, "") => target.to_owned(),
+        (name, revision, time) => format!("{target}\n{name} {revision} {time}"),
     }
 }
 
@@ -249,6 +248,7 @@ async fn bootstrap(
     ctx.loader.write(&flags)?;
     launch::verify_if_new(ctx)?;
     if let Some(source) = source {
+        restore::retire_replaced(source, config).await;
         restore::print_advice(source, config)?;
     }
     print_summary(ctx, &flags, source, &token)

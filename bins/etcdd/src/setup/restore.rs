@@ -2,7 +2,7 @@
 //! from it, and checks that restoring is safe.
 
 use autopilot::{BackupSecrets, backups};
-use backup::{BackupStore, Manifest, RestorePoint};
+use backup::{BackupStore, Catalog, Manifest, RestorePoint};
 use config::RECIPIENTS_FLAG;
 use member::{BackupConfig, Config, RestoreConfig};
 use pki::{CaState, MachineCredential};
@@ -21,7 +21,7 @@ pub(super) struct RestoreSource {
     pub(super) backup: Manifest,
     /// The revision to restore from `backup`.
     pub(super) revision: i64,
-    /// The newest readable backup in the same target.
+    /// The newest intact backup that has followed `backup`, in its cluster or in a successor.
     pub(super) newest: Manifest,
     pub(super) restore: RestoreConfig,
     /// Whether the source is a single snapshot file. Unlike a target, a file cannot also receive
@@ -91,8 +91,8 @@ pub(super) async fn select_backup(
     let store = backups::open_to_restore(&config).map_err(|error| error.to_string())?;
     let mut restore = requested_restore(ctx);
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
-    let selection =
-        backup::select(&store, point).await.map_err(|it| it.with_nearest_flags("--"))?;
+    let catalog = Catalog::read(&store).await?;
+    let selection = catalog.select(point).await.map_err(|it| it.with_alternative_flags("--"))?;
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let backup = selection.backup.clone();
     let revision = selection.revision;
@@ -104,9 +104,9 @@ pub(super) async fn select_backup(
     } else if restore.time.take().is_some() {
         restore.revision = Some(revision).filter(|it| *it != backup.revision);
     }
-    restore.number = Some(backup.number.cast_signed());
+    restore.number = Some(backup.name().to_string());
     restore.source = is_snapshot.then(|| target.to_owned());
-    let newest = backup::newest_readable(&store).await?.unwrap_or_else(|| backup.clone());
+    let newest = catalog.latest_successor(&backup).await?;
     if continues_source && backups::was_restored_before(&selection, &newest) {
         eprintln!(
             "Warning: this point was restored before; the writes since then remain only in the \
@@ -114,7 +114,7 @@ pub(super) async fn select_backup(
             newest.number
         );
     }
-    let (secrets, recipients) = read_secrets(ctx, &store, &backup, &newest).await?;
+    let (secrets, recipients) = read_secrets(ctx, (&store, &catalog), &backup, &newest).await?;
     let recipients = ctx.extra_flags.get(RECIPIENTS_FLAG).cloned().unwrap_or(recipients);
     Ok(Some(RestoreSource {
         config,
@@ -130,8 +130,8 @@ pub(super) async fn select_backup(
 
 fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreConfig {
     let mut restore = RestoreConfig::default();
-    [restore.number, restore.revision] =
-        ["number", "rev"].map(|name| flags.is_set(name).then(|| flags.int(name)));
+    restore.number = flags.is_set("number").then(|| flags.string("number").to_owned());
+    restore.revision = flags.is_set("rev").then(|| flags.int("rev"));
     restore.time = flags.is_set("time").then(|| flags.string("time").to_owned());
     restore.skips_hash_check = flags.bool("skip-hash-check");
     restore.is_interactive = true;
@@ -142,7 +142,7 @@ fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreCo
 /// backups. The keys in an older backup may have leaked and been replaced since.
 async fn read_secrets(
     ctx: &SetupContext<'_>,
-    store: &BackupStore,
+    (store, catalog): (&BackupStore, &Catalog<'_>),
     restored: &Manifest,
     newest: &Manifest,
 ) -> Result<(Option<BackupSecrets>, String), String> {
@@ -150,7 +150,7 @@ async fn read_secrets(
     let mut candidates = vec![newest.clone()];
     if !newest.recipients().is_empty() && !store.decrypt_cas(newest).is_ok_and(|it| !it.is_empty())
     {
-        let all = backup::list(store).await?.into_iter().flatten().rev();
+        let all = catalog.successors(restored).await?.into_iter().rev();
         candidates = all.filter(|it| it.history() == newest.history()).collect();
     }
     let mut decrypted = None;
@@ -220,14 +220,9 @@ pub(super) async fn reserve(
     };
     let store = backups::open(target).map_err(|error| error.to_string())?;
     let reserve = async {
-        let newest_in_target =
-            if source.is_snapshot { backup::newest_readable(&store).await? } else { None };
-        store
-            .reserve_restore(
-                newest_in_target.as_ref().unwrap_or(&source.newest),
-                &credential.peer_url,
-            )
-            .await
+        let last_saved = Catalog::read(&store).await?.last_saved().await?;
+        let newest = last_saved.as_ref().unwrap_or(&source.newest);
+        store.reserve_restore(newest, &credential.peer_url).await
     };
     match reserve.await {
         Ok(None) => Ok(()),
@@ -237,6 +232,16 @@ pub(super) async fn reserve(
         )),
         // A target that is full or read-only must not prevent a restore.
         Err(error) => print_line(&format!("Make sure that no other machine restores: {error}")),
+    }
+}
+
+/// Retires the tips that the restored cluster replaces in its backup target. A target that is full
+/// or read-only must not prevent a restore.
+pub(super) async fn retire_replaced(source: &RestoreSource, config: &Config) {
+    if let Some(target) = &config.autopilot.backups
+        && let Err(error) = backups::retire_replaced(target, Some(&source.backup)).await
+    {
+        eprintln!("Warning: the backups of the replaced cluster are not retired: {error}");
     }
 }
 

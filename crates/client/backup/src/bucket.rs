@@ -39,11 +39,9 @@ pub(crate) struct Bucket {
     prefix: Path,
 }
 
-/// An object in a listing.
+/// An object or a directory in a listing.
 pub(crate) struct ListedObject {
     pub(crate) name: String,
-    /// The Unix time at which the object was written, by the server's clock.
-    pub(crate) written_s: i64,
     /// The object's size, if known.
     pub(crate) bytes: Option<u64>,
 }
@@ -100,9 +98,9 @@ impl Bucket {
         format!("{:?}", format!("{}{name}", self.url))
     }
 
-    /// Lists the objects whose names start with `name_prefix`. Every command begins with a listing,
-    /// so this is also where missing credentials are reported. Credentials come from environment
-    /// variables, or from a cloud IAM role.
+    /// Lists the objects and directories whose names start with `name_prefix`. Every command begins
+    /// with a listing, so this is also where missing credentials are reported. Credentials come
+    /// from environment variables, or from a cloud IAM role.
     pub(crate) async fn list(&self, name_prefix: &str) -> Result<Vec<ListedObject>, Error> {
         (self.client.authenticate)().await.map_err(|error| {
             let url = self.describe("");
@@ -123,14 +121,11 @@ impl Bucket {
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
             let page = self.client.lister.list_paginated(Some(&list_prefix), options).await;
             let page = page.map_err(self.wrap_error("list", ""))?;
-            listed.extend(page.result.objects.iter().filter_map(|object| {
-                let name =
-                    object.location.as_ref().strip_prefix(prefix.as_deref().unwrap_or(""))?;
-                Some(ListedObject {
-                    name: name.to_owned(),
-                    written_s: object.last_modified.timestamp(),
-                    bytes: Some(object.size),
-                })
+            let objects = page.result.objects.iter().map(|it| (&it.location, Some(it.size)));
+            let directories = page.result.common_prefixes.iter().map(|path| (path, None));
+            listed.extend(objects.chain(directories).filter_map(|(path, bytes)| {
+                let name = path.as_ref().strip_prefix(prefix.as_deref().unwrap_or(""))?;
+                Some(ListedObject { name: name.to_owned(), bytes })
             }));
             page_token = page.page_token.filter(|token| !token.is_empty());
             if page_token.is_none() {
@@ -150,6 +145,13 @@ impl Bucket {
         read.await.map_err(self.wrap_error("read", name))
     }
 
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, Error> {
+        match self.client.objects.head(&self.path(name)).await {
+            Err(error) if is_not_found(&error) => Ok(false),
+            result => result.map(|_| true).map_err(self.wrap_error("find", name)),
+        }
+    }
+
     /// Writes a small object. Fails if it exists, provided that the server supports conditional
     /// writes.
     pub(crate) async fn create(&self, name: &str, body: Bytes) -> Result<(), Error> {
@@ -165,27 +167,13 @@ impl Bucket {
         result.map_err(self.wrap_error("create", name))
     }
 
-    /// Tests whether the server refuses to overwrite an object in a conditional write. `name` must
-    /// be an existing empty object.
-    pub(crate) async fn supports_conditional_put(&self, name: &str) -> Result<bool, Error> {
-        match self.put(name, Bytes::new(), PutMode::Create).await {
-            Err(error) if is_already_exists(&error) => Ok(true),
-            Err(error) if is_conditional_put_unsupported(&error) => Ok(false),
-            result => result.map(|()| false).map_err(self.wrap_error("create", name)),
-        }
-    }
-
     /// Deletes an object. Succeeds if it does not exist.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         let path = self.path(name);
         let result = match self.client.objects.delete(&path).await {
             // A server also responds with 404 if it lacks the endpoint, such as Azure's for batch
             // requests. Check that the object is really absent.
-            Err(error) if is_not_found(&error) => match self.client.objects.head(&path).await {
-                Err(head_error) if is_not_found(&head_error) => Ok(()),
-                Err(head_error) => Err(head_error),
-                Ok(_) => Err(error),
-            },
+            Err(error) if is_not_found(&error) && !self.exists(name).await? => Ok(()),
             result => result,
         };
         result.map_err(self.wrap_error("remove", name))
@@ -277,7 +265,7 @@ impl Bucket {
     }
 
     fn path(&self, name: &str) -> Path {
-        self.prefix.clone().join(name)
+        name.split('/').fold(self.prefix.clone(), Path::join)
     }
 
     fn wrap_error(&self, verb: &str, name: &str) -> impl Fn(object_store::Error) -> Error {

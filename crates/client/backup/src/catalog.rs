@@ -1,163 +1,124 @@
-//! Lists a backup store, and reads and validates the manifests of its backups.
-//!
-//! Each backup has a number, a JSON manifest and a data file. Holds and claims (`commit.rs`) are
-//! stored as marker files.
+//! Lists a backup store as a [tree](recovery::tree), and reads the manifests of its backups.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use recovery::succession::Provenance;
+use recovery::ledger::{BackupLedger, TARGET_BITS};
+use recovery::tree::{BackupNode, BackupTree};
 
 use crate::bucket::ListedObject;
 use crate::error::{Error, ReadFailure};
+use crate::flat;
 use crate::manifest::{DecodeError, Manifest};
-use crate::names::{data_file_number, hold_name, manifest_name, split_attempt_name, split_number};
+use crate::names::{BackupName, FileRole, PREFIX, TargetFile};
 use crate::store::BackupStore;
 
-/// How many manifests are read concurrently. This hides most of a bucket's latency.
-pub(crate) const CONCURRENT_READS_MAX: usize = 16;
+/// How many requests run concurrently. This hides most of a bucket's latency.
+const CONCURRENT_READS_MAX: usize = 16;
 
-/// Returns the manifests of all backups, oldest first. A damaged manifest yields an error in its
-/// place.
-pub async fn list(store: &BackupStore) -> Result<Vec<Result<Manifest, Error>>, Error> {
-    let catalog = Catalog::read(store).await?;
-    Ok(catalog.manifests(catalog.numbers.iter().copied()).collect().await)
-}
-
-/// Returns the newest backup, or `None` if the store is empty.
-pub async fn newest(store: &BackupStore) -> Result<Option<Manifest>, Error> {
-    Catalog::read(store).await?.newest().await
-}
-
-/// Returns the newest backup whose chain has all its files, with the right sizes. The files'
-/// content is not checked.
-pub async fn newest_complete(store: &BackupStore) -> Result<Manifest, Error> {
-    let catalog = Catalog::read(store).await?;
-    let mut first_error = None;
-    for number in catalog.numbers.iter().rev() {
-        match catalog.manifest(*number).await {
-            Ok(backup) if catalog.is_complete(&backup).await? => return Ok(backup),
-            Ok(_) => first_error.get_or_insert(Error::new(format!(
-                "a file of backup {number} is missing or damaged"
-            ))),
-            Err(error) => first_error.get_or_insert(error.into()),
-        };
-    }
-    // "It" in this message is the store, which the caller names.
-    Err(first_error.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
-}
-
-/// Returns the newest backup whose manifest is not damaged.
-pub async fn newest_readable(store: &BackupStore) -> Result<Option<Manifest>, Error> {
-    Catalog::read(store).await?.last_intact_before(u64::MAX).await
-}
-
-/// A listing of a store at one point in time, indexed by backup number. Files that this crate did
-/// not create are ignored.
-pub(crate) struct Catalog<'a> {
+/// A listing of a store at one point in time. Files that this crate did not create are ignored.
+pub struct Catalog<'a> {
     pub(crate) store: &'a BackupStore,
-    /// The numbers of the backups that have a manifest.
-    pub(crate) numbers: BTreeSet<u64>,
-    /// The data files of each backup. There can be several, because each interrupted or concurrent
-    /// attempt has its own.
-    pub(crate) data_files: BTreeMap<u64, Vec<String>>,
-    /// The numbers of the backups that have a hold. The backup before each of them may come from
-    /// another cluster, or from before the cluster was restored or replaced.
-    pub(crate) holds: BTreeSet<u64>,
-    /// The claims on each backup number. Each is a pair of its Unix write time and its file name.
-    pub(crate) claims: BTreeMap<u64, Vec<(i64, String)>>,
-    /// The sizes of all files.
-    sizes: BTreeMap<String, u64>,
+    pub(crate) tree: BackupTree,
+    /// The files of each backup, by its ID. An interrupted save leaves files without a manifest.
+    pub(crate) files: BTreeMap<u64, Vec<TargetFile>>,
+    /// Whether the target has [ended the flat format](flat::END_MARKER).
+    pub(crate) has_end_marker: bool,
 }
 
 impl<'a> Catalog<'a> {
-    pub(crate) async fn read(store: &'a BackupStore) -> Result<Self, Error> {
-        let (numbers, files, holds, claims, sizes) = Default::default();
-        let mut catalog = Self { store, numbers, data_files: files, holds, claims, sizes };
-        for ListedObject { name, written_s, bytes } in store.list("backup-").await? {
-            catalog.sizes.extend(bytes.map(|bytes| (name.clone(), bytes)));
-            if let Some(number) = data_file_number(&name) {
-                catalog.data_files.entry(number).or_default().push(name);
-            } else if let Some((number, ".claim")) = split_attempt_name(&name) {
-                // A writer withdraws a claim that it cannot delete by writing content into it. Give
-                // such a claim time 0, so that it counts as expired.
-                let written_s = if bytes > Some(0) { 0 } else { written_s };
-                catalog.claims.entry(number).or_default().push((written_s, name));
-            } else if let Some((number, ".json")) = split_number(&name) {
-                catalog.numbers.insert(number);
-            } else if let Some((number, ".hold")) = split_number(&name) {
-                catalog.holds.insert(number);
+    /// Lists all backups.
+    pub async fn read(store: &'a BackupStore) -> Result<Self, Error> {
+        Self::read_recent(store, &BackupLedger::default()).await
+    }
+
+    /// Lists the chains from the newest one back to that of the last backup in `ledger`. Usually
+    /// these are the same chain. Lists all backups if the target lacks that backup.
+    pub async fn read_recent(store: &'a BackupStore, ledger: &BackupLedger) -> Result<Self, Error> {
+        let listing = store.list(PREFIX).await?;
+        let has_end_marker = listing.iter().any(|file| file.name == flat::END_MARKER);
+        let (tree, files) = Default::default();
+        let mut catalog = Self { store, tree, files, has_end_marker };
+        let (mut chains, others): (Vec<_>, Vec<_>) =
+            parse(listing).partition(|file| file.role == FileRole::ChainDirectory);
+        others.into_iter().for_each(|file| catalog.add_file(file));
+        chains.sort_by_key(|chain| chain.number);
+        let is_of_target = |id: &&u64| chains.iter().any(|it| (it.id ^ **id) & TARGET_BITS == 0);
+        let last_saved = ledger.identities.iter().rfind(is_of_target).copied();
+        let mut listings = stream::iter(chains.iter().rev())
+            .map(async |chain| (chain, store.list(&format!("{}/{PREFIX}", chain.path)).await))
+            .buffered(if last_saved.is_some() { 1 } else { CONCURRENT_READS_MAX });
+        let has_last_saved = |tree: &BackupTree| last_saved.and_then(|id| tree.get(id)).is_some();
+        while !has_last_saved(&catalog.tree)
+            && let Some((chain, listing)) = listings.next().await
+        {
+            catalog.add_chain(chain, listing?);
+        }
+        if !has_last_saved(&catalog.tree) {
+            let flat_backups = catalog.files.iter().filter(|(id, _)| flat::is_flat(**id));
+            for node in flat::link(flat_backups.map(|(_, files)| &files[..])) {
+                catalog.tree.insert(node);
             }
         }
+        catalog.add_further_parents().await;
         Ok(catalog)
     }
 
-    pub(crate) fn next_number(&self) -> u64 {
-        self.numbers.last().map_or(1, |last| last + 1)
+    /// Returns whether the store has no backup, not even a damaged one.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.tree.by_number().is_empty()
     }
 
-    pub(crate) fn data_files(&self, number: u64) -> &[String] {
-        self.data_files.get(&number).map_or(&[], Vec::as_slice)
+    /// Returns the name of the full backup with the highest number.
+    #[must_use]
+    pub fn newest_chain(&self) -> Option<BackupName> {
+        self.tree.by_number().into_iter().rfind(|node| node.is_full()).map(BackupName::of)
     }
 
-    pub(crate) fn claims(&self, number: u64) -> &[(i64, String)] {
-        self.claims.get(&number).map_or(&[], Vec::as_slice)
+    /// Returns the manifests of all backups by number. A damaged manifest yields an error in its
+    /// place. The remains of a chain that is being deleted are left out.
+    pub async fn list(&self) -> Vec<Result<Manifest, Error>> {
+        let mut nodes = self.tree.by_number();
+        nodes.retain(|node| self.is_open(node) || self.tree.get(node.chain).is_some());
+        self.manifests(nodes).err_into().collect().await
     }
 
-    /// Returns whether `backup` is stored. That is the case if the stored manifest with the same
-    /// number refers to the same data file.
-    pub(crate) async fn contains(&self, backup: &Manifest) -> Result<bool, Error> {
-        let stored = self.find(backup.number).await?;
-        Ok(stored.is_some_and(|stored| stored.file == backup.file))
+    /// Returns the backup with the highest number whose manifest is not damaged, whichever cluster
+    /// has saved it.
+    pub async fn last_saved(&self) -> Result<Option<Manifest>, Error> {
+        self.last_intact(&self.tree.by_number()).await
     }
 
-    pub(crate) fn has_hold(&self, number: u64) -> bool {
-        self.holds.contains(&number)
-    }
-
-    /// Returns whether any hold records that a copy of the cluster saved the preceding backup. Only
-    /// such holds are non-empty files. See
-    /// [`follows_copy`](crate::commit::RetentionHold::follows_copy).
-    pub(crate) fn has_hold_after_copy(&self) -> bool {
-        self.holds.iter().any(|number| self.sizes.get(&hold_name(*number)) > Some(&0))
-    }
-
-    /// Returns whether the backups right after `number` have been pruned, while a hold on `number +
-    /// 1` has preserved this one.
-    pub(crate) fn is_before_pruned_gap(&self, number: u64) -> bool {
-        let next = self.numbers.range(number + 1..).next();
-        self.has_hold(number + 1) && next.is_some_and(|next| *next > number + 1)
-    }
-
-    /// Returns whether any intact backup has a peer URL of this cluster. Fails only if the result
-    /// depends on a manifest that could not be read.
-    pub(crate) async fn lists_address_of(&self, cluster: &Provenance) -> Result<bool, Error> {
-        let mut reads = stream::iter(self.numbers.iter().rev().copied())
-            .map(|number| self.manifest(number))
-            .buffered(CONCURRENT_READS_MAX);
-        let mut not_found = Ok(false);
-        while let Some(read) = reads.next().await {
-            match read {
-                Ok(backup) if backup.provenance().shares_address(cluster) => return Ok(true),
-                Ok(_) | Err(ReadFailure::Damaged(_)) => {}
-                Err(ReadFailure::Unreadable(error)) => not_found = Err(error),
-            }
+    /// Returns the backup with the highest number whose chain has all its files, with the right
+    /// sizes. The files' content is not checked.
+    pub async fn last_complete(&self) -> Result<Manifest, Error> {
+        let mut first_error = None;
+        for node in self.tree.by_number().into_iter().rev() {
+            match self.manifest(node).await {
+                Ok(backup) if self.is_complete(&backup).await? => return Ok(backup),
+                Ok(Manifest { number, .. }) => first_error.get_or_insert(Error::new(format!(
+                    "a file of backup {number} is missing or damaged"
+                ))),
+                Err(error) => first_error.get_or_insert(error.into()),
+            };
         }
-        not_found
+        // "It" in this message is the store, which the caller names.
+        Err(first_error.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
     }
 
-    pub(crate) async fn newest(&self) -> Result<Option<Manifest>, Error> {
-        self.manifests(self.numbers.last().copied()).try_next().await
+    /// Returns the manifests of those of these backups that can be read.
+    pub(crate) async fn readable(&self, nodes: Vec<&BackupNode>) -> Vec<Manifest> {
+        self.manifests(nodes).filter_map(async |read| read.ok()).collect().await
     }
 
-    pub(crate) async fn find(&self, number: u64) -> Result<Option<Manifest>, Error> {
-        self.manifests(self.numbers.get(&number).copied()).try_next().await
-    }
-
-    /// Returns the last backup before number `end` whose manifest is not damaged.
-    pub(crate) async fn last_intact_before(&self, end: u64) -> Result<Option<Manifest>, Error> {
-        for number in self.numbers.range(..end).rev() {
-            match self.manifest(*number).await {
+    /// Returns the last of these backups whose manifest is not damaged.
+    pub(crate) async fn last_intact(
+        &self,
+        nodes: &[&BackupNode],
+    ) -> Result<Option<Manifest>, Error> {
+        for node in nodes.iter().rev() {
+            match self.manifest(node).await {
                 Err(ReadFailure::Damaged(_)) => {}
                 read => return Ok(Some(read?)),
             }
@@ -165,21 +126,28 @@ impl<'a> Catalog<'a> {
         Ok(None)
     }
 
+    /// Returns the directory of a backup's chain, or an empty string for a flat backup.
+    pub(crate) fn directory(&self, node: &BackupNode) -> &str {
+        self.manifest_file(node).directory()
+    }
+
+    /// Returns whether the chain of a backup may be extended.
+    pub(crate) fn is_open(&self, node: &BackupNode) -> bool {
+        self.files_of(node.chain).any(|file| file.role == FileRole::OpenMarker)
+    }
+
     /// Returns whether all files that are needed to restore `last` exist, and have the expected
     /// total size.
     pub(crate) async fn is_complete(&self, last: &Manifest) -> Result<bool, Error> {
+        let Some(path) = self.restore_path(last) else { return Ok(false) };
         let mut min_bytes = 0_u64;
         let mut max_bytes = 0_u64;
-        for number in last.chain.first..=last.number {
-            let is_empty = self.sizes.get(&manifest_name(number)) == Some(&0);
-            if !self.numbers.contains(&number) || self.data_files(number).is_empty() || is_empty {
-                return Ok(false);
-            }
-            // Compute a lower and an upper bound for the total size. A backup can have a second
-            // data file from an interrupted attempt, and the listing may lack a file's size.
-            // Neither indicates damage.
-            let sizes = || self.data_files(number).iter().map(|name| self.sizes.get(name).copied());
-            min_bytes = min_bytes.saturating_add(sizes().min().flatten().unwrap_or(0));
+        for node in &path {
+            // Compute a lower and an upper bound for the total size. A flat backup can have a
+            // second data file from an interrupted attempt, and the listing may lack a file's size.
+            let sizes = || self.files_of(node.id).filter(|it| it.is_data()).map(|it| it.bytes);
+            let Some(smallest) = sizes().min() else { return Ok(false) };
+            min_bytes = min_bytes.saturating_add(smallest.unwrap_or(0));
             max_bytes = max_bytes
                 .saturating_add(sizes().map(|it| it.unwrap_or(u64::MAX)).fold(0, u64::max));
         }
@@ -187,24 +155,36 @@ impl<'a> Catalog<'a> {
             None => last.chain.snapshot_bytes,
             // The chain records the snapshot's plaintext size, so read the encrypted size from its
             // manifest.
-            Some(_) => match self.manifest(last.chain.first).await {
+            Some(_) => match self.manifest(path[0]).await {
                 Err(ReadFailure::Damaged(_)) => return Ok(false),
                 first_manifest => first_manifest?.bytes,
             },
         };
         let expected_bytes = snapshot_bytes.saturating_add(last.chain.changes_bytes);
         Ok((min_bytes..=max_bytes).contains(&expected_bytes)
-            && self.data_files(last.number).contains(&last.file))
+            && path.iter().all(|node| self.manifest_file(node).bytes != Some(0))
+            && self.files_of(last.id).any(|file| file.path == last.file))
     }
 
-    /// Returns the backups that are needed to restore `last`, starting with the full one.
-    pub(crate) async fn chain(&self, last: Manifest) -> Result<Vec<Manifest>, Error> {
-        let mut chain: Vec<_> = self.manifests(last.chain.first..last.number).try_collect().await?;
-        chain.push(last);
+    /// Returns the backups that a restore of `last` reads, or `None` if one is missing.
+    pub(crate) fn restore_path(&self, last: &Manifest) -> Option<Vec<&BackupNode>> {
+        let mut path = self.tree.restore_path(last.id)?;
+        // The names of flat backups do not always show where a chain starts.
+        let start = path.iter().position(|node| node.number == last.chain.first)?;
+        Some(path.split_off(start))
+    }
+
+    /// Returns the manifests that are needed to restore `last`, starting with the full backup.
+    pub(crate) async fn chain(&self, last: &Manifest) -> Result<Vec<Manifest>, Error> {
+        let path = self.restore_path(last).ok_or_else(|| {
+            let location = self.store.describe("");
+            Error::new(format!("{location} lacks a backup that backup {} needs", last.number))
+        })?;
+        let chain: Vec<_> = self.manifests(path).try_collect().await?;
         let mut previous_sha256 = None;
         for backup in &chain {
             if backup.chain.previous_sha256.as_ref() != previous_sha256 {
-                let name = self.store.describe(&manifest_name(backup.number));
+                let name = self.store.describe(&backup.file);
                 return Err(Error::new(format!("{name} does not continue the backup before it")));
             }
             previous_sha256 = Some(&backup.sha256);
@@ -212,31 +192,79 @@ impl<'a> Catalog<'a> {
         Ok(chain)
     }
 
-    pub(crate) fn manifests(
-        &self,
-        numbers: impl IntoIterator<Item = u64>,
-    ) -> impl Stream<Item = Result<Manifest, Error>> + Unpin {
-        stream::iter(numbers)
-            .map(|number| self.manifest(number))
-            .buffered(CONCURRENT_READS_MAX)
-            .err_into()
+    pub(crate) fn manifests<'b>(
+        &'b self,
+        nodes: impl IntoIterator<Item = &'b BackupNode>,
+    ) -> impl Stream<Item = Result<Manifest, ReadFailure>> + Unpin {
+        stream::iter(nodes).map(|node| self.manifest(node)).buffered(CONCURRENT_READS_MAX)
     }
 
-    pub(crate) async fn manifest(&self, number: u64) -> Result<Manifest, ReadFailure> {
-        let name = manifest_name(number);
-        let invalid = |cause| Error::new(format!("{}: {cause}", self.store.describe(&name)));
+    pub(crate) async fn manifest(&self, node: &BackupNode) -> Result<Manifest, ReadFailure> {
+        let path = &self.manifest_file(node).path;
+        let invalid = |cause| Error::new(format!("{}: {cause}", self.store.describe(path)));
         let backup =
-            Manifest::decode(&self.store.read(&name).await?).map_err(|cause| match cause {
+            Manifest::decode(&self.store.read(path).await?).map_err(|cause| match cause {
                 DecodeError::Format(_) => ReadFailure::Unreadable(invalid(cause.to_string())),
                 _ => ReadFailure::Damaged(invalid(cause.to_string())),
             })?;
-        if backup.number != number
-            || backup.chain.first > number
-            || data_file_number(&backup.file) != Some(number)
-        {
-            let error = invalid(format!("it does not describe backup {number}"));
+        let is_own_data = parse_path(&backup.file, None).is_some_and(|file| {
+            file.is_data() && (file.id, file.directory()) == (node.id, self.directory(node))
+        });
+        if backup.number != node.number || !is_own_data {
+            let error = invalid(format!("it does not describe backup {}", node.number));
             return Err(ReadFailure::Damaged(error));
         }
-        Ok(backup)
+        Ok(Manifest { id: node.id, ..backup })
     }
+
+    pub(crate) fn files_of(&self, id: u64) -> impl Iterator<Item = &TargetFile> {
+        self.files.get(&id).into_iter().flatten()
+    }
+
+    pub(crate) fn manifest_file(&self, node: &BackupNode) -> &TargetFile {
+        self.files_of(node.id).find(|file| file.is_manifest()).expect("a node has a manifest")
+    }
+
+    fn add_file(&mut self, file: TargetFile) {
+        if let FileRole::TipMarker(state) = file.role {
+            self.tree.mark(file.id, state);
+        }
+        self.files.entry(file.id).or_default().push(file);
+    }
+
+    fn add_chain(&mut self, chain: &TargetFile, listing: Vec<ListedObject>) {
+        for file in parse(listing) {
+            if let FileRole::Manifest { parent, index, .. } = file.role {
+                let TargetFile { id, number, .. } = file;
+                let parents = Vec::from_iter((parent != 0).then_some(parent));
+                self.tree.insert(BackupNode { id, number, index, chain: chain.id, parents });
+            }
+            self.add_file(file);
+        }
+        self.add_file(chain.clone());
+    }
+
+    /// Adds the parents that only the manifests name, if the names leave several tips. A manifest
+    /// that cannot be read leaves a second tip, which is safe.
+    async fn add_further_parents(&mut self) {
+        if self.tree.tips().len() <= 1 {
+            return;
+        }
+        let mut merges = self.tree.by_number();
+        merges.retain(|node| {
+            let role = self.manifest_file(node).role;
+            matches!(role, FileRole::Manifest { has_further_parents: true, .. })
+        });
+        for backup in self.readable(merges).await {
+            self.tree.add_parents(backup.id, backup.extension.further_parents);
+        }
+    }
+}
+
+fn parse(listing: Vec<ListedObject>) -> impl Iterator<Item = TargetFile> {
+    listing.into_iter().filter_map(|file| parse_path(&file.name, file.bytes))
+}
+
+fn parse_path(path: &str, bytes: Option<u64>) -> Option<TargetFile> {
+    TargetFile::parse(path, bytes).or_else(|| flat::parse(path, bytes))
 }

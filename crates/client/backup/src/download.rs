@@ -1,14 +1,15 @@
-//! Downloads the data of a backup: a snapshot for a full backup, or watch events and leases for an
-//! incremental one.
+//! Downloads the data of a backup: a snapshot for a full backup, or watch events, leases and
+//! changed settings for an incremental one.
 
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{Download, Keys, Watch};
+use client::{Download, Fragments, Keys, Watch};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use prost::Message;
+use proto::etcdserverpb::WatchResponse;
 use proto::leasepb::Lease;
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
@@ -19,9 +20,10 @@ use crate::database::{
     BoltInput, BoltOutput, KEY_BUCKET, LEASE_BUCKET, LeaseMap, TOMBSTONE, revision_key,
 };
 use crate::error::Error;
-use crate::manifest::{KeySample, Manifest, ManifestExtension, sha256};
+use crate::manifest::{Manifest, ManifestExtension};
 use crate::pending::PendingFile;
 use crate::source::{HashInput, SourceMember, ask_member, none_if_compacted};
+use crate::spool::{ChangeSpool, SpoolReader};
 
 /// How often a snapshot is downloaded until it has all acknowledged writes. It can lack some only
 /// if a proxy has sent the request to a member that lags.
@@ -39,7 +41,7 @@ pub(crate) struct DataFileInfo {
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
     pub(crate) hash: Option<u32>,
-    pub(crate) sample: Option<KeySample>,
+    pub(crate) has_settings: bool,
 }
 
 /// The reason why the changes since a backup are not available.
@@ -51,6 +53,12 @@ pub(crate) enum MissingChanges {
     Stalled,
 }
 
+/// Where the changes since a backup come from.
+enum ChangeSource {
+    Watch(Fragments),
+    Spool(SpoolReader),
+}
+
 impl SourceMember {
     /// Downloads the changes since `base` into `file`, or a snapshot if there is no base. If the
     /// changes are not available, downloads a snapshot instead, and also returns the reason.
@@ -58,11 +66,12 @@ impl SourceMember {
         &self,
         file: &PendingFile,
         base: Option<&Manifest>,
+        spool: Option<&ChangeSpool>,
         mut progress: impl FnMut(&Download),
     ) -> Result<(DataFileInfo, Option<MissingChanges>), Error> {
         let mut missing = None;
         if let Some(base) = base {
-            match self.download_changes(file, base).await? {
+            match self.download_changes(file, base, spool).await? {
                 Ok(contents) => return Ok((contents, None)),
                 Err(reason) => missing = Some(reason),
             }
@@ -128,7 +137,6 @@ impl SourceMember {
         let record = input.reader.last(KEY_BUCKET)?;
         let last_revision =
             record.as_ref().map(|(key, _)| input.parse_revision(key)).transpose()?;
-        let sample = record.map(|it| input.decode(it)).transpose()?.and_then(key_sample);
         let revision = last_revision.unwrap_or_default().max(oldest_revision);
         // Users, leases and limits change without a new revision, so compare the Raft index too.
         let index = input.applied_index()?;
@@ -151,15 +159,17 @@ impl SourceMember {
             revision,
             compact_revision: hash.map_or(compacted, |hash| hash.compact_revision),
             hash: hash.map(|hash| hash.hash),
-            sample,
+            has_settings: false,
         }))
     }
 
-    /// Writes the changes since the `previous` backup, and all leases, to `file`.
+    /// Writes the changes since the `previous` backup and all leases to `file`, and the settings if
+    /// they have changed.
     async fn download_changes(
         &self,
         file: &PendingFile,
         previous: &Manifest,
+        spool: Option<&ChangeSpool>,
     ) -> Result<Result<DataFileInfo, MissingChanges>, Error> {
         if self.has_namespace {
             return Err(Error::new(
@@ -175,20 +185,21 @@ impl SourceMember {
         let time = Timestamp::now();
         let leases = self.leases().await?;
         let mut output = BoltOutput::new(file)?;
-        output.start_bucket(KEY_BUCKET)?;
-        let mut sample = previous.sample.clone();
-        if revision != previous.revision {
-            let copied = self.copy_events(&mut output, previous.revision, revision).await?;
-            // A watch that starts exactly at the compacted revision succeeds, but may miss some of
-            // that revision's events. So check for a compaction afterwards. The request also fails
-            // if the watch has stalled because the member is stopped.
-            if self.is_compacted(previous.revision).await? {
-                return Ok(Err(MissingChanges::Compacted));
+        let has_settings = !self.state.has_same_settings(&previous.origin);
+        if has_settings {
+            for bucket in self.settings().await?.chunk_by(|one, next| one.bucket == next.bucket) {
+                output.start_bucket(bucket[0].bucket.as_bytes())?;
+                for record in bucket {
+                    output.put(&record.key, &record.value).await?;
+                }
             }
-            sample = match copied {
-                Ok(last_record) => key_sample(last_record),
-                Err(reason) => return Ok(Err(reason)),
-            };
+        }
+        output.start_bucket(KEY_BUCKET)?;
+        if revision != previous.revision
+            && let Some(missing) =
+                self.copy_changes(&mut output, spool, previous.revision, revision).await?
+        {
+            return Ok(Err(missing));
         }
         output.start_bucket(LEASE_BUCKET)?;
         output.put_leases(&leases).await?;
@@ -199,59 +210,35 @@ impl SourceMember {
             revision,
             compact_revision: hash.compact_revision,
             hash: Some(hash.hash),
-            sample,
+            has_settings,
         }))
     }
 
-    /// Writes the revisions after `after_revision`, up to and including `last_revision`, in etcd's
-    /// storage format. Returns the last record.
-    async fn copy_events(
+    /// Writes the revisions after `after_revision`, up to and including `last_revision`, from the
+    /// spool if it has them, and otherwise from a watch. Returns the reason if some are missing.
+    async fn copy_changes(
         &self,
         output: &mut BoltOutput<'_>,
+        spool: Option<&ChangeSpool>,
         after_revision: i64,
         last_revision: i64,
-    ) -> Result<Result<KeyValue, MissingChanges>, Error> {
-        let watch =
-            self.client.watch_fragments(Watch::new(Keys::all()).start_revision(after_revision + 1));
-        let Ok(fragments) = timeout(WATCH_IDLE_TIMEOUT, watch).await else {
-            return Ok(Err(MissingChanges::Stalled));
-        };
-        let mut fragments = fragments?;
-        let mut revision = after_revision;
-        let mut sub_revision = 0;
-        let mut last_record = KeyValue::default();
-        loop {
-            let Ok(response) = timeout(WATCH_IDLE_TIMEOUT, fragments.next()).await else {
-                return Ok(Err(MissingChanges::Stalled));
-            };
-            let Some(response) = none_if_compacted(response)? else {
-                return Ok(Err(MissingChanges::Compacted));
-            };
-            for event in response.events {
-                let is_deletion = event.r#type() == EventType::Delete;
-                let mut record = event.kv.unwrap_or_default();
-                match record.mod_revision - revision {
-                    0 => sub_revision += 1,
-                    _ if revision == last_revision => return Ok(Ok(last_record)),
-                    1 => {
-                        revision = record.mod_revision;
-                        sub_revision = 0;
-                    }
-                    _ => return Ok(Err(MissingChanges::Compacted)),
-                }
-                let mut key = revision_key(revision, sub_revision);
-                if is_deletion {
-                    key.push(TOMBSTONE);
-                    record = KeyValue { key: record.key, ..KeyValue::default() };
-                }
-                output.put(&key, &record.encode_to_vec()).await?;
-                last_record = record;
-            }
-            // The last revision may continue in the next fragment.
-            if revision >= last_revision && !response.fragment {
-                return Ok(Ok(last_record));
-            }
+    ) -> Result<Option<MissingChanges>, Error> {
+        if let Some(spool) = spool
+            && let Ok(Some(reader)) =
+                timeout(WATCH_IDLE_TIMEOUT, spool.read(after_revision, last_revision)).await
+        {
+            return ChangeSource::Spool(reader).copy(output, after_revision, last_revision).await;
         }
+        let watch = Watch::new(Keys::all()).start_revision(after_revision + 1);
+        let missing = match timeout(WATCH_IDLE_TIMEOUT, self.client.watch_fragments(watch)).await {
+            Ok(it) => ChangeSource::Watch(it?).copy(output, after_revision, last_revision).await?,
+            Err(_) => Some(MissingChanges::Stalled),
+        };
+        // A watch that starts exactly at the compacted revision succeeds, but may miss some of that
+        // revision's events. So check for a compaction afterwards. The request also fails if the
+        // watch has stalled because the member is stopped.
+        let is_compacted = self.is_compacted(after_revision).await?;
+        Ok(if is_compacted { Some(MissingChanges::Compacted) } else { missing })
     }
 
     async fn leases(&self) -> Result<LeaseMap, Error> {
@@ -271,10 +258,56 @@ impl SourceMember {
     }
 }
 
-/// Builds the manifest's key sample (a recently written key and the digest of its record) from the
-/// last record of a backup. A deletion has version 0, and is hashed as empty.
-fn key_sample(record: KeyValue) -> Option<KeySample> {
-    let current = if record.version > 0 { record.encode_to_vec() } else { Vec::new() };
-    (!record.key.is_empty())
-        .then(|| KeySample { key: record.key.to_vec(), sha256: sha256(current) })
+impl ChangeSource {
+    /// Writes the revisions after `after_revision`, up to and including `last_revision`, in etcd's
+    /// storage format. Returns the reason if some are missing.
+    async fn copy(
+        mut self,
+        output: &mut BoltOutput<'_>,
+        after_revision: i64,
+        last_revision: i64,
+    ) -> Result<Option<MissingChanges>, Error> {
+        let mut revision = after_revision;
+        let mut sub_revision = 0;
+        loop {
+            let response = match timeout(WATCH_IDLE_TIMEOUT, self.next()).await {
+                Ok(response) => response?,
+                Err(_) => return Ok(Some(MissingChanges::Stalled)),
+            };
+            let Some(response) = response else { return Ok(Some(MissingChanges::Compacted)) };
+            for event in response.events {
+                let is_deletion = event.r#type() == EventType::Delete;
+                let mut record = event.kv.unwrap_or_default();
+                match record.mod_revision - revision {
+                    // A spool can start earlier.
+                    _ if record.mod_revision <= after_revision => continue,
+                    0 => sub_revision += 1,
+                    _ if revision == last_revision => return Ok(None),
+                    1 => {
+                        revision = record.mod_revision;
+                        sub_revision = 0;
+                    }
+                    _ => return Ok(Some(MissingChanges::Compacted)),
+                }
+                let mut key = revision_key(revision, sub_revision);
+                if is_deletion {
+                    key.push(TOMBSTONE);
+                    record = KeyValue { key: record.key, ..KeyValue::default() };
+                }
+                output.put(&key, &record.encode_to_vec()).await?;
+            }
+            // The last revision may continue in the next fragment.
+            if revision >= last_revision && !response.fragment {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Returns the next response, or `None` if no more are available.
+    async fn next(&mut self) -> Result<Option<WatchResponse>, Error> {
+        match self {
+            Self::Watch(fragments) => none_if_compacted(fragments.next().await),
+            Self::Spool(reader) => reader.next(),
+        }
+    }
 }

@@ -6,14 +6,14 @@ use std::path::Path;
 use crate::point::RestorePoint;
 
 /// An error from a backup operation. The message names the affected file or object.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     message: String,
     is_out_of_space: bool,
     is_refusal: bool,
-    is_overtaken: bool,
-    nearest: Option<RestorePoint>,
+    /// The points that can be restored instead of the requested one, each with a description.
+    alternatives: Vec<(String, RestorePoint)>,
 }
 
 impl Error {
@@ -23,53 +23,41 @@ impl Error {
         self.is_out_of_space
     }
 
-    /// Returns whether the backup was refused because the target directory or bucket contains
-    /// another cluster's backups. Only an operator can resolve that.
+    /// Returns whether the backup was refused because of its encryption keys. Only an operator can
+    /// resolve that.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         self.is_refusal
     }
 
-    /// Returns whether the backup lost a race: a concurrent writer committed a backup with the same
-    /// number first.
+    /// Appends a line for each point that can be restored instead of the requested one. `advice`
+    /// says how to select a point.
     #[must_use]
-    pub fn is_overtaken(&self) -> bool {
-        self.is_overtaken
-    }
-
-    /// Returns a point that can be restored, if the requested one cannot, or is doubtful.
-    #[must_use]
-    pub fn nearest(&self) -> Option<RestorePoint> {
-        self.nearest
-    }
-
-    /// Appends the flags that select the [nearest](Self::nearest) point. Their names start with
-    /// `flag_prefix`, such as `--`.
-    #[must_use]
-    pub fn with_nearest_flags(mut self, flag_prefix: &str) -> Self {
-        if let Some(point) = self.nearest.take() {
-            let flags = point.flags(flag_prefix).join(" ");
-            self.message += &format!("; select the nearest point with `{flags}` instead");
+    pub fn with_alternatives(mut self, advice: impl Fn(RestorePoint) -> String) -> Self {
+        for (description, point) in std::mem::take(&mut self.alternatives) {
+            self.message += &format!("\n  {description}: {}", advice(point));
         }
         self
     }
 
-    pub(crate) fn inexact(message: String, nearest: RestorePoint) -> Self {
-        Self { nearest: Some(nearest), ..Self::new(message) }
+    /// Appends the flags that select each [alternative](Self::with_alternatives). Their names start
+    /// with `flag_prefix`, such as `--`.
+    #[must_use]
+    pub fn with_alternative_flags(self, flag_prefix: &str) -> Self {
+        self.with_alternatives(|point| format!("pass `{}`", point.flags(flag_prefix).join(" ")))
     }
 
-    pub(crate) fn overtaken(message: String) -> Self {
-        Self { is_overtaken: true, ..Self::new(message) }
+    pub(crate) fn or_else(mut self, description: String, alternative: RestorePoint) -> Self {
+        self.alternatives.push((description, alternative));
+        self
+    }
+
+    pub(crate) fn inexact(message: String, nearest: RestorePoint) -> Self {
+        Self::new(message).or_else("the nearest point".to_owned(), nearest)
     }
 
     pub(crate) fn new(message: String) -> Self {
-        Self {
-            message,
-            is_out_of_space: false,
-            is_refusal: false,
-            is_overtaken: false,
-            nearest: None,
-        }
+        Self { message, is_out_of_space: false, is_refusal: false, alternatives: Vec::new() }
     }
 
     pub(crate) fn refusal(message: String) -> Self {

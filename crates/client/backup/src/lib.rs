@@ -6,11 +6,10 @@
 //!                                             prune
 //! ```
 //!
-//! A [`BackupStore`], or *target*, is a directory or a prefix in an object storage bucket. It holds
-//! numbered backups. Each consists of a [`Manifest`] and a bbolt file: either a snapshot, or the
-//! leases and the new records of etcd's `key` bucket. A *chain* is a full backup with the
-//! incremental ones that follow it. A *history* is a sequence of backups in which each continues
-//! the previous one. A restore, a forced start or a replaced cluster begins a new history.
+//! A [`BackupStore`], or *target*, is a directory or a prefix in an object storage bucket. Its
+//! backups form a [tree](recovery::tree), which a [`Catalog`] lists. Each backup consists of a
+//! [`Manifest`] and a bbolt file: either a snapshot, or the leases and the new records of etcd's
+//! `key` bucket. A *chain* is a full backup with the incremental ones that follow it.
 //!
 //! The functions of this crate do blocking file I/O. If their future is dropped, they remove their
 //! temporary files and kill their child processes.
@@ -18,14 +17,11 @@
 //! # Invariants
 //!
 //! - A manifest is written after its data, and deleted before it. Neither is ever overwritten.
-//! - A chain contains every revision after its snapshot, and has the same users, roles, limits and
-//!   v2 data throughout. A backup that cannot extend the chain in this way starts a new one.
+//! - A chain contains every revision after its snapshot, and has the same v2 data throughout. A
+//!   backup that cannot extend the chain in this way starts a new one.
 //! - Data is checked against the SHA-256 in its manifest before it is used.
 //! - If encryption recipients (public keys) are set, no key, value or user reaches the store in
 //!   plain text, not even in a temporary file. Saving and pruning need no private key.
-//! - If the previous backup may come from another cluster, or from before the cluster was restored
-//!   or replaced, the new backup gets a marker file called a *hold*. Pruning deletes no backup
-//!   before the last hold, until an operator releases the hold.
 //!
 //! # Scope
 //!
@@ -33,51 +29,54 @@
 //!
 //! # Where to start
 //!
-//! Read `manifest.rs`, then `save.rs` and `restore.rs`. Most tests are in
+//! Read `names.rs` and `manifest.rs`, then `save.rs` and `restore.rs`. Most tests are in
 //! `integration/tests/blackbox/backup.rs`, because they need running members.
 
 mod bucket;
 mod catalog;
-mod commit;
 mod database;
 mod download;
 mod drain;
 mod encryption;
 mod error;
+mod flat;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod manifest;
 mod names;
-mod overview;
 mod pending;
+mod plan;
 mod point;
 mod prune;
 mod restore;
-mod revocations;
 mod save;
 mod scrub;
 mod select;
+mod settings;
 mod snapshot_file;
 mod source;
+mod spool;
 mod store;
 mod time;
+mod time_lookup;
+mod tips;
 mod verify;
 
 pub use bucket::BucketOptions;
-pub use catalog::{list, newest, newest_complete, newest_readable};
+pub use catalog::Catalog;
 pub use drain::can_drain;
 pub use encryption::{Identities, Recipients};
 pub use error::Error;
 pub use manifest::{BackupKind, Manifest};
-pub use overview::{StoreOverview, encryption_flags, overview, problem};
-pub use pending::PendingFile;
-pub use pending::remove_temporary_files;
+pub use names::BackupName;
+pub use pending::{PendingFile, remove_temporary_files};
 pub use point::RestorePoint;
-pub use prune::{PruneOutcome, RetentionPolicy, older_than, prune, release_holds};
+pub use prune::{RetentionPolicy, prune};
 pub use restore::{HashCheck, RestoreOptions, RestoreOutcome, restore};
 pub use save::{SaveOptions, SaveOutcome, ScheduledSave, save};
-pub use scrub::scrub;
-pub use select::{BackupSelection, select};
+pub use select::BackupSelection;
+pub use spool::ChangeSpool;
 pub use store::BackupStore;
 pub use time::PastTime;
+pub use tips::{BackupWriter, encryption_flags, problem};
 pub use verify::{VerifyOutcome, verify};

@@ -1,25 +1,31 @@
 //! The manifest, a JSON file that describes one backup.
-//!
-//! Both the timeline and the *history ID* identify the history that a backup belongs to. The
-//! history ID is random, and changes whenever the cluster is restored.
 
 use std::fmt;
+use std::time::Duration;
 
 use bolt::digest::Hasher;
 use jiff::Timestamp;
 use recovery::Timeline;
+use recovery::ledger::Corruption;
 use recovery::retention::BackupClock;
-use recovery::succession::Provenance;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::flat::is_flat;
+use crate::names::BackupName;
 
 /// The format version of manifests and data files. Each earlier format is a subset of it.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
+/// The format version of a [flat](crate::flat) backup.
+const FLAT_FORMAT: u32 = 4;
 
 /// Describes one backup.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Manifest {
-    /// The backup's number. Backups are numbered from 1, in creation order.
+    /// The backup's ID, which its file names have.
+    #[serde(skip)]
+    pub(crate) id: u64,
+    /// The backup's number, which is higher than those of its ancestors. It need not be unique.
     pub number: u64,
     /// Whether the backup is incremental or full, and why it is full.
     pub kind: BackupKind,
@@ -35,7 +41,7 @@ pub struct Manifest {
     /// The member's `HashKV` at `revision`. It is `None` if a compaction ran while the member sent
     /// its snapshot.
     pub hash: Option<u32>,
-    /// The name of the data file.
+    /// The path of the data file, relative to the target.
     pub file: String,
     /// The size of the data file.
     pub bytes: u64,
@@ -44,8 +50,7 @@ pub struct Manifest {
     pub(crate) chain: ChainSummary,
     /// The state of the source cluster just before the backup.
     pub(crate) origin: SourceState,
-    /// A recently written key with the digest of its record, or `None` in an encrypted backup. Only
-    /// releases up to 0.1.4 read this field, but it appears in the JSON output.
+    /// A key that earlier releases have recorded. It is only part of the manifest's digest.
     pub(crate) sample: Option<KeySample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<EncryptionInfo>,
@@ -75,6 +80,37 @@ pub(crate) struct ManifestExtension {
     /// Set if the backup was saved by a command, and not by a member's backup schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) manual: Option<ManualSave>,
+    /// The IDs of the parents that the manifest's name lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) further_parents: Vec<u64>,
+    /// The longest retention period with which a backup of this chain was saved, up to this one.
+    #[serde(default)]
+    pub(crate) keep_for: Duration,
+    /// Whether an incremental backup has the [settings](crate::settings).
+    #[serde(default)]
+    pub(crate) has_settings: bool,
+}
+
+/// The cluster and the member that a backup was read from. etcd and releases up to 0.1.3 report
+/// none of this.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Provenance {
+    pub(crate) timeline: Timeline,
+    /// The sorted peer URLs of the cluster.
+    pub(crate) peer_urls: Vec<String>,
+    /// The source member's ID; 0 in backups from release 0.1.4.
+    pub(crate) member: u64,
+    pub(crate) identity: Option<FlatIdentity>,
+    /// The corruptions that the cluster had recorded.
+    pub(crate) corruptions: Vec<Corruption>,
+}
+
+/// The identity of a [flat](crate::flat) backup, whose name has none.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) struct FlatIdentity {
+    /// The identity, if the cluster has committed one for this backup.
+    pub(crate) committed: Option<u64>,
 }
 
 /// The state of the backup schedule, which each manual backup copies from its predecessor. The
@@ -124,7 +160,7 @@ pub enum BackupKind {
     ChainTooLarge,
     /// A file of the chain was missing or damaged.
     ChainIncomplete,
-    /// Users or roles had changed. Only snapshots contain password hashes.
+    /// Users or roles had changed, and the server sends them only in a snapshot.
     AuthChanged,
     /// The server does not report whether users or roles have changed.
     AuthUnknown,
@@ -132,14 +168,14 @@ pub enum BackupKind {
     /// Alternatively, a compaction had removed the data needed to compare the cluster's hash with
     /// that backup's.
     Compacted,
-    /// The cluster's data does not continue the previous backup, for example because the cluster
-    /// was restored or replaced.
+    /// The target has no ancestor on the cluster's timeline, for example because the cluster was
+    /// restored or replaced.
     NewHistory,
     /// The v2 API data had changed. Only snapshots contain it.
     V2Changed,
-    /// Prefix quotas or per-user limits had changed. Only snapshots contain them.
+    /// Prefix quotas or per-user limits had changed, and the server sends them only in a snapshot.
     LimitsChanged,
-    /// The autopilot's registry had changed. Only snapshots contain it.
+    /// The autopilot's registry had changed, and the server sends it only in a snapshot.
     RegistryChanged,
     /// The encryption recipients had changed. A single key must be able to decrypt a whole chain.
     RecipientsChanged,
@@ -200,12 +236,18 @@ struct ManifestEnvelope<T> {
 }
 
 impl Manifest {
+    /// Returns the unique name of the backup.
+    pub fn name(&self) -> BackupName {
+        BackupName { number: self.number, id: Some(self.id) }
+    }
+
     /// Returns the cluster ID in hex.
     pub fn cluster_id(&self) -> &str {
         &self.origin.cluster_id
     }
 
-    /// Returns the ID of the cluster's history, or the cluster ID if it has none.
+    /// Returns the random ID of the cluster's history, which each restore changes, or the cluster
+    /// ID if it has none.
     pub fn history(&self) -> &str {
         self.origin.history.as_ref().unwrap_or(&self.origin.cluster_id)
     }
@@ -221,19 +263,37 @@ impl Manifest {
         &self.extension.provenance.peer_urls
     }
 
-    /// Describes the saved cluster for an operator, by its peer URLs or its ID.
-    pub(crate) fn describe_writer(&self) -> String {
-        let writer = match self.peer_urls() {
-            [] => format!("cluster {}", self.cluster_id()),
-            urls => urls.join(","),
-        };
-        go::escape(&writer)
+    /// Returns the ID of the member that the backup was read from.
+    pub fn member(&self) -> u64 {
+        self.provenance().member
     }
 
-    /// Returns the information that identifies the cluster and the member that the backup was read
-    /// from.
-    pub fn provenance(&self) -> &Provenance {
+    /// Describes the backup for an operator, with the peer URLs or the ID of its cluster.
+    pub(crate) fn describe(&self) -> String {
+        let Self { number, time, oldest_revision, revision, .. } = self;
+        let writer = go::escape(&match self.peer_urls() {
+            [] => format!("cluster {}", self.cluster_id()),
+            urls => urls.join(","),
+        });
+        format!(
+            "backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, from {writer}"
+        )
+    }
+
+    pub(crate) fn provenance(&self) -> &Provenance {
         &self.extension.provenance
+    }
+
+    pub(crate) fn keep_for(&self) -> Duration {
+        self.extension.keep_for
+    }
+
+    /// Returns whether this backup continues `earlier`, which precedes it in a line. Flat backups
+    /// are linked by their numbers alone, so they may not.
+    pub(crate) fn may_continue(&self, earlier: &Self) -> bool {
+        !is_flat(self.id)
+            || self.kind != BackupKind::NewHistory
+                && !self.timeline().compare(earlier.timeline()).differs()
     }
 
     /// Returns the number of the full backup that starts this backup's chain.
@@ -257,10 +317,13 @@ impl Manifest {
             .is_none_or(|manual| manual.scheduled_ms.is_some() || manual.is_confirmed)
     }
 
-    /// Returns whether the `later` backup records that this backup's source member was afterwards
+    /// Returns whether this backup records that the source member of its `ancestor` was afterwards
     /// found to be corrupt, or was repaired.
-    pub fn is_distrusted_by(&self, later: &Self) -> bool {
-        later.provenance().is_source_corrupt(self.provenance(), self.origin.raft_index)
+    pub(crate) fn distrusts(&self, ancestor: &Self) -> bool {
+        let is_later = |it: &Corruption| {
+            it.member == ancestor.member() && it.index > ancestor.origin.raft_index
+        };
+        ancestor.member() != 0 && self.provenance().corruptions.iter().any(is_later)
     }
 
     /// Describes the kind of the backup for an operator, with the reason if it is full.
@@ -294,7 +357,7 @@ impl Manifest {
         let extension = serde_json::to_value(&self.extension)
             .expect("the extension has no maps, so it always serializes to JSON");
         let envelope = ManifestEnvelope {
-            format: FORMAT,
+            format: if is_flat(self.id) { FLAT_FORMAT } else { FORMAT },
             backup: self,
             sha256: sha256(self.to_json()),
             extension_sha256: Some(sha256(extension.to_string())),
@@ -358,6 +421,11 @@ impl fmt::Display for BackupKind {
             Self::RecipientsChanged => "full (the recipients have changed)",
         })
     }
+}
+
+/// Returns the content of the [end marker](crate::flat::END_MARKER).
+pub(crate) fn end_marker_text() -> String {
+    json!({ "format": FORMAT }).to_string()
 }
 
 /// Returns the SHA-256 of `bytes` in hex.

@@ -4,19 +4,19 @@ use std::fmt;
 
 use jiff::Timestamp;
 
-/// The state of the cluster to restore.
-#[derive(Clone, Copy, Debug)]
+use crate::names::BackupName;
+
+/// The state of the cluster to restore. Without a name, it is looked up in the only live line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestorePoint {
     /// The newest backup.
     Newest,
-    /// The backup with this number.
-    Number(u64),
-    /// Exactly this revision. It is looked up in the history of the backup with the given number,
-    /// or in the newest history if no number is given.
-    Revision(i64, Option<u64>),
-    /// The state at this time. It is looked up in the history of the backup with the given number,
-    /// or in all histories if no number is given.
-    Time(Timestamp, Option<u64>),
+    /// The backup with this name.
+    Backup(BackupName),
+    /// Exactly this revision, in the named backup or its ancestors.
+    Revision(i64, Option<BackupName>),
+    /// The state at this time, in the named backup or its ancestors.
+    Time(Timestamp, Option<BackupName>),
 }
 
 impl RestorePoint {
@@ -24,19 +24,29 @@ impl RestorePoint {
     #[must_use]
     pub fn flags(self, prefix: &str) -> Vec<String> {
         let position = match self {
-            Self::Newest | Self::Number(_) => None,
+            Self::Newest | Self::Backup(_) => None,
             Self::Revision(revision, _) => Some(format!("{prefix}rev={revision}")),
             Self::Time(time, _) => Some(format!("{prefix}time={time}")),
         };
-        let number = self.number().map(|number| format!("{prefix}number={number}"));
-        number.into_iter().chain(position).collect()
+        let name = self.name().map(|name| format!("{prefix}number={name}"));
+        name.into_iter().chain(position).collect()
     }
 
-    pub(crate) fn number(self) -> Option<u64> {
+    /// Returns the same point, in the named backup or its ancestors.
+    #[must_use]
+    pub fn up_to(self, name: BackupName) -> Self {
+        match self {
+            Self::Newest | Self::Backup(_) => Self::Backup(name),
+            Self::Revision(revision, _) => Self::Revision(revision, Some(name)),
+            Self::Time(time, _) => Self::Time(time, Some(name)),
+        }
+    }
+
+    pub(crate) fn name(self) -> Option<BackupName> {
         match self {
             Self::Newest => None,
-            Self::Number(number) => Some(number),
-            Self::Revision(_, number) | Self::Time(_, number) => number,
+            Self::Backup(name) => Some(name),
+            Self::Revision(_, name) | Self::Time(_, name) => name,
         }
     }
 }
@@ -45,10 +55,10 @@ impl fmt::Display for RestorePoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Newest => write!(f, "backup"),
-            Self::Number(number) => write!(f, "backup {number}"),
+            Self::Backup(name) => write!(f, "backup {name}"),
             Self::Revision(revision, None) => {
                 let hint = "for an earlier one, add a number to a restore or a rollback";
-                write!(f, "backup with revision {revision} in its newest history; {hint}")
+                write!(f, "backup with revision {revision} in its newest line; {hint}")
             }
             Self::Revision(revision, Some(number)) => {
                 write!(f, "backup with revision {revision} up to backup {number}")

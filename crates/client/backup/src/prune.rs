@@ -1,139 +1,192 @@
-//! Applies the retention policy, by deleting expired backup chains.
+//! Applies the retention policy, by deleting the chains that have
+//! [expired](recovery::tree::BackupTree::expired).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use jiff::Timestamp;
-use recovery::retention::{BackupClock, ChainAge, expired_backups};
+use recovery::retention::{BackupClock, ChainAge};
+use recovery::tree::{BackupNode, ChainRetention, TipState};
 
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::manifest::Manifest;
-use crate::names::{hold_name, manifest_name};
+use crate::names::{FileRole, TargetFile, open_marker_path};
 use crate::store::BackupStore;
 
 /// Selects the chains to keep. A chain is kept if `chains` or `period` requires it, or if it is the
 /// newest.
 #[derive(Clone, Copy, Debug)]
-pub struct RetentionPolicy {
+pub struct RetentionPolicy<'a> {
     /// The minimum number of chains to keep.
     pub chains: u64,
     /// How far back the cluster must stay restorable to any point in time.
     pub period: Duration,
-    /// The number of the last backup that the calling member knows it has saved. If the store has a
-    /// newer backup, nothing is deleted.
-    pub own_newest: Option<u64>,
+    /// Whether `period` also applies to the backups that record a longer one.
+    pub may_shorten: bool,
+    /// The newest backup of the cluster that prunes. Nothing is deleted unless it is a tip. The
+    /// default is the live tip with the highest number.
+    pub own_newest: Option<&'a Manifest>,
     /// The current backup clock, which is the monotonic time that members have accumulated from
     /// backup to backup. If set, `period` must have passed on this clock as well as on the wall
     /// clock.
     pub clock: Option<BackupClock>,
 }
 
-/// The result of [`prune`].
-#[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct PruneOutcome {
-    /// The number of deleted backups.
-    pub deleted: usize,
-    /// The number of backups that are kept because of a hold.
-    pub held: usize,
+/// What a prune deletes.
+#[derive(Default)]
+struct DeletionPlan {
+    /// The expired backups, in the order of their deletion.
+    backups: Vec<u64>,
+    /// The files to delete, in this order.
+    files: Vec<TargetFile>,
+    /// The last backup of the newest complete chain, which must be intact.
+    remaining: Option<Manifest>,
 }
 
-/// Deletes the chains that `retention` does not keep. First verifies that the newest complete chain
-/// is intact.
-pub async fn prune(store: &BackupStore, retention: RetentionPolicy) -> Result<PruneOutcome, Error> {
-    let catalog = Catalog::read(store).await?;
-    if retention.own_newest.is_some_and(|own_number| own_number + 1 != catalog.next_number()) {
-        return Ok(PruneOutcome::default());
+/// Deletes the chains that `retention` does not keep, and returns the number of their backups.
+/// First verifies that the newest complete chain is intact.
+pub async fn prune(store: &BackupStore, retention: RetentionPolicy<'_>) -> Result<usize, Error> {
+    let now = Timestamp::now();
+    let closed = Catalog::read(store).await?.plan_deletion(retention, now).await?;
+    if closed.files.is_empty() {
+        return Ok(0);
     }
-    let Some((retained_from, newest)) = retained_range(&catalog, retention).await? else {
-        return Ok(PruneOutcome::default());
-    };
-    let expired = expired_backups(retained_from, catalog.holds.last().copied());
-    let outcome = PruneOutcome {
-        deleted: catalog.numbers.range(expired.clone()).count(),
-        held: catalog.numbers.range(..expired.start).count(),
-    };
-    if outcome.deleted > 0 {
-        // Test the permission to delete before downloading anything. No backup has number 0, so
-        // this deletes nothing.
-        store.delete(&hold_name(0)).await?;
-        // Download and verify the newest complete chain, to prove that a restorable backup remains.
-        for backup in catalog.chain(catalog.manifest(newest).await?).await? {
+    // A save that finds its chain open afterwards is in the second listing.
+    for directory in closed.directories() {
+        store.delete(&open_marker_path(directory)).await?;
+    }
+    let catalog = Catalog::read(store).await?;
+    let plan = catalog.plan_deletion(retention, now).await?;
+    if plan.backups != closed.backups || !plan.directories().is_subset(&closed.directories()) {
+        return Ok(0);
+    }
+    if let Some(remaining) = plan.remaining.as_ref().filter(|_| !plan.backups.is_empty()) {
+        for backup in catalog.chain(remaining).await? {
             let fetched = store.fetch_verified(&backup).await.map_err(Error::from);
             fetched.map_err(|error| Error::new(format!("nothing is deleted: {error}")))?;
         }
     }
-    // Delete the manifests before the data files, and the newest manifest first. If pruning is
-    // interrupted, every backup that still has a manifest can then be restored.
-    for number in catalog.numbers.range(expired.clone()).rev() {
-        store.delete(&manifest_name(*number)).await?;
-    }
-    let claims = catalog.claims.range(expired.clone()).flat_map(|(_, claims)| claims);
-    let files = catalog.data_files.range(expired).flat_map(|(_, names)| names);
-    for name in files.chain(claims.map(|(_, name)| name)) {
-        store.delete(name).await?;
-    }
-    Ok(outcome)
-}
-
-/// Returns the readable backups that are older than `period`, and that no hold protects. Pruning
-/// deletes them once the later chains cover the whole period.
-pub async fn older_than(store: &BackupStore, period: Duration) -> Result<Vec<Manifest>, Error> {
-    let catalog = Catalog::read(store).await?;
-    let now = Timestamp::now();
-    let numbers = catalog.numbers.range(catalog.holds.last().copied().unwrap_or_default()..);
-    let manifests: Vec<Result<Manifest, Error>> =
-        catalog.manifests(numbers.copied()).collect().await;
-    let age = |it: &Manifest| Duration::try_from(now.duration_since(it.time)).unwrap_or_default();
-    Ok(manifests.into_iter().flatten().filter(|backup| age(backup) > period).collect())
-}
-
-/// Removes all holds, so that the retention policy applies to all backups. Returns the number of
-/// backups that the holds protected.
-pub async fn release_holds(store: &BackupStore) -> Result<usize, Error> {
-    let catalog = Catalog::read(store).await?;
-    for number in &catalog.holds {
-        store.delete(&hold_name(*number)).await?;
-    }
-    Ok(catalog.holds.last().map_or(0, |last| catalog.numbers.range(..last).count()))
-}
-
-/// Returns the number of the oldest backup to keep, and the number of the last backup in the newest
-/// complete chain. Returns `None` if all backups must be kept.
-async fn retained_range(
-    catalog: &Catalog<'_>,
-    retention: RetentionPolicy,
-) -> Result<Option<(u64, u64)>, Error> {
-    let mut before_number = u64::MAX;
-    let mut complete_chains = 0;
-    let mut newest = 0;
-    let mut retained_from = None;
-    let now = Timestamp::now();
-    let last_hold = catalog.holds.last().copied().unwrap_or_default();
-    // Visit the chains from newest to oldest.
-    while (retained_from.is_none() || before_number > last_hold)
-        && let Some(last) = catalog.last_intact_before(before_number).await?
-    {
-        before_number = last.chain.first;
-        // If this chain ends within the period, keep it, even if a later chain already seemed old
-        // enough to cover the period. That later chain was saved by a member whose clock was
-        // behind.
-        if Duration::try_from(now.duration_since(last.time)).is_ok_and(|it| it < retention.period) {
-            retained_from = None;
+    for file in &plan.files {
+        match file.role {
+            FileRole::ChainDirectory => store.delete_directory(&file.path)?,
+            _ => store.delete(&file.path).await?,
         }
-        // An incomplete chain cannot be restored, so it does not count towards the policy.
-        if retained_from.is_some() || !catalog.is_complete(&last).await? {
-            continue;
+    }
+    Ok(plan.backups.len())
+}
+
+impl DeletionPlan {
+    fn directories(&self) -> BTreeSet<&str> {
+        self.files.iter().map(TargetFile::directory).filter(|it| !it.is_empty()).collect()
+    }
+}
+
+impl Catalog<'_> {
+    /// Returns the readable backups that are older than `period`, and that no other tip keeps.
+    /// Pruning deletes them once the later chains cover the whole period.
+    pub async fn older_than(&self, own_newest: &Manifest, period: Duration) -> Vec<Manifest> {
+        let mut line = self.tree.line(own_newest.id);
+        for tip in self.tree.tips() {
+            if self.tree.state(tip.id) != TipState::Released
+                && !self.descends_from(tip, own_newest.id)
+            {
+                let needed = BTreeSet::from_iter(self.tree.line(tip.id).iter().map(|it| it.id));
+                line.retain(|node| !needed.contains(&node.id));
+            }
         }
-        complete_chains += 1;
-        newest = newest.max(last.number);
-        let age = ChainAge {
-            wall: now.duration_since(last.chain.began).try_into().unwrap_or_default(),
-            monotonic: retention.clock.map(|now| now.since_chain_of(last.clock())),
+        let now = Timestamp::now();
+        let mut backups = self.readable(line).await;
+        backups.retain(|backup| wall_age(now, backup.time) > period);
+        backups
+    }
+
+    async fn plan_deletion(
+        &self,
+        policy: RetentionPolicy<'_>,
+        now: Timestamp,
+    ) -> Result<DeletionPlan, Error> {
+        let newest_tip = || self.tips_in(TipState::Live).next_back().map(|tip| tip.id);
+        let mut plan = DeletionPlan::default();
+        let Some(own) = policy.own_newest.map(|it| it.id).or_else(newest_tip) else {
+            return Ok(plan);
         };
-        retained_from = (complete_chains >= retention.chains && age.covers(retention.period))
-            .then_some(before_number);
+        let last_id = |chain: &[&BackupNode]| chain[chain.len() - 1].id;
+        let mut retentions = BTreeMap::new();
+        for tip in self.tips_in(TipState::Released).map(|tip| tip.id).chain([own]) {
+            for chain in self.tree.chains(tip) {
+                let last = self.last_intact(&chain).await?;
+                let retention = self.retention(last.as_ref(), policy, now).await?;
+                retentions.insert(last_id(&chain), retention);
+                if tip == own && retention.is_complete {
+                    plan.remaining = last;
+                }
+            }
+        }
+        let chains_min = usize::try_from(policy.chains).unwrap_or(usize::MAX);
+        let expired = self.tree.expired(own, chains_min, |chain| retentions[&last_id(chain)]);
+        plan.backups = expired.iter().map(|node| node.id).collect();
+        plan.files = expired.iter().map(|node| self.manifest_file(node).clone()).collect();
+        plan.files.extend(self.unused_files(own, &plan.backups.iter().copied().collect()));
+        Ok(plan)
     }
-    Ok(retained_from.map(|retained_from| (retained_from, newest)))
+
+    /// Describes the chain that ends with `last`. Without an intact manifest, a chain is useless at
+    /// any age.
+    async fn retention(
+        &self,
+        last: Option<&Manifest>,
+        policy: RetentionPolicy<'_>,
+        now: Timestamp,
+    ) -> Result<ChainRetention, Error> {
+        let Some(last) = last else {
+            let age = ChainAge { wall: Duration::MAX, monotonic: None };
+            let keep_for = policy.period;
+            return Ok(ChainRetention { start: age, end: age, keep_for, is_complete: false });
+        };
+        let age = |time, clock_ms| ChainAge {
+            wall: wall_age(now, time),
+            monotonic: policy.clock.map(|now| now.since(clock_ms)),
+        };
+        let recorded = if policy.may_shorten { Duration::ZERO } else { last.keep_for() };
+        Ok(ChainRetention {
+            start: age(last.chain.began, last.clock().chain_began_ms),
+            end: age(last.time, last.clock().elapsed_ms),
+            keep_for: policy.period.max(recorded),
+            is_complete: self.is_complete(last).await?,
+        })
+    }
+
+    /// Returns the files that no backup needs once the manifests of `expired` are deleted. These
+    /// include the files of interrupted saves and prunes, if they precede all that the tip `own`
+    /// keeps. A later one can belong to a running save.
+    fn unused_files(&self, own: u64, expired: &BTreeSet<u64>) -> Vec<TargetFile> {
+        let mut kept = self.tree.by_number();
+        kept.retain(|node| !expired.contains(&node.id));
+        let own_line = self.tree.line(own).into_iter().filter(|it| !expired.contains(&it.id));
+        let own_start = own_line.map(|node| node.number).min().unwrap_or(0);
+        let kept_chains = BTreeSet::from_iter(kept.iter().map(|node| node.chain));
+        let kept_directories = BTreeSet::from_iter(kept.iter().map(|node| self.directory(node)));
+        let is_unused = |file: &&TargetFile| match file.role {
+            FileRole::Manifest { .. } => false,
+            FileRole::ChainDirectory | FileRole::OpenMarker if kept_chains.contains(&file.id) => {
+                false
+            }
+            // A hold separates the flat backups before it from those after it.
+            FileRole::Hold if kept.first().is_some_and(|it| it.number < file.number) => false,
+            _ if self.tree.get(file.id).is_some() => expired.contains(&file.id),
+            // Closing a chain that is kept would cost its writer a full backup.
+            _ => {
+                file.number < own_start
+                    && (file.directory().is_empty() || !kept_directories.contains(file.directory()))
+            }
+        };
+        let mut unused = Vec::from_iter(self.files.values().flatten().filter(is_unused).cloned());
+        unused.sort_by_key(|file| file.role == FileRole::ChainDirectory);
+        unused
+    }
+}
+
+fn wall_age(now: Timestamp, time: Timestamp) -> Duration {
+    now.duration_since(time).try_into().unwrap_or_default()
 }

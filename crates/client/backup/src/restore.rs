@@ -1,12 +1,13 @@
 //! Restores a backup, by merging its chain into one snapshot file.
 //!
-//! Incremental backups contain only keys and leases. Everything else, such as users, roles and
-//! limits, is called *settings* here, and comes from a full backup.
+//! The keys and the leases come from all its backups, and the [settings](crate::settings) from the
+//! last one that has them. Everything else, such as v2 data, comes from the full backup.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem;
 use std::path::Path;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -24,8 +25,8 @@ use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::pending::PendingFile;
 use crate::point::RestorePoint;
-use crate::revocations::{REGISTRY_BUCKET, REGISTRY_KEY, updated_registry};
 use crate::select::BackupSelection;
+use crate::settings::{REGISTRY_BUCKET, REGISTRY_KEY, SETTINGS_BUCKETS, has_settings};
 use crate::store::BackupStore;
 
 const SAFE_REVISION_BUCKET: &[u8] = safe_revision::BUCKET.as_bytes();
@@ -78,6 +79,13 @@ pub(crate) enum RestoredAuth {
     Disabled,
 }
 
+/// The files from which a restore takes everything but the keys and the leases.
+struct SettingsSource {
+    snapshot: Rc<BoltInput>,
+    /// The last file of the chain that has the settings.
+    settings: Rc<BoltInput>,
+}
+
 /// Writes a snapshot file that `etcdutl snapshot restore` accepts, and records a
 /// [safe revision](safe_revision) in it. `target` must not exist.
 pub async fn restore(
@@ -118,21 +126,33 @@ pub(crate) async fn merge_chain(
 ) -> Result<RestoreOutcome, Error> {
     let RestoreOptions { point, lease_ttl_s, progress, .. } = options;
     let catalog = Catalog::read(store).await?;
-    let BackupSelection {
-        backup, revision, mut warnings, before_time, is_before_first_backup, ..
-    } = catalog.select(point).await?;
-    warnings.extend(is_before_first_backup.then(|| later_settings_warning(&backup)));
-    let chain = catalog.chain(backup.clone()).await?;
+    let mut selection = catalog.select(point).await?;
+    let BackupSelection { backup, revision, before_time, .. } = selection.clone();
+    if selection.is_before_first_backup {
+        selection.warnings.push(later_settings_warning(&backup));
+    }
+    let chain = catalog.chain(&backup).await?;
     progress(1, chain.len());
-    let snapshot = store.open(&chain[0]).await?;
-    let earlier = match &before_time {
+    let snapshot = Rc::new(store.open(&chain[0]).await?);
+    let (source, earlier_leases) = match &before_time {
         Some(before) => {
-            Some(open_earlier_settings(&catalog, before, (&backup, revision), &mut warnings).await?)
+            let full = (&chain[0], &snapshot);
+            open_earlier_settings(&catalog, before, full, &mut selection).await?
         }
-        None => None,
+        None => (SettingsSource::open(store, &chain, snapshot.clone()).await?, LeaseMap::new()),
     };
-    let settings_source = earlier.as_ref().map_or(&snapshot, |(snapshot, _)| snapshot);
-    let mut buckets = BTreeSet::from_iter(settings_source.reader.buckets()?);
+    let mut registry = None;
+    if options.keeps_revocations {
+        let restored = before_time.as_ref().unwrap_or(&backup);
+        let mut failures = Vec::new();
+        registry = catalog.updated_registry(restored, &source.settings, &mut failures).await?;
+        // Damage in the newest backup is a common reason to name an earlier one.
+        if let Some(error) = failures.first() {
+            let reason = format!("later revocations are undone, so repeat them: {error}");
+            selection.doubt(point, reason)?;
+        }
+    }
+    let mut buckets = source.buckets()?;
     let always = [KEY_BUCKET, LEASE_BUCKET, META_BUCKET, SAFE_REVISION_BUCKET];
     buckets.extend(always.map(Bytes::from_static));
 
@@ -152,25 +172,17 @@ pub(crate) async fn merge_chain(
                 continue;
             }
             LEASE_BUCKET => {
-                copier.earlier_leases.extend(earlier.iter().flat_map(|it| it.1.clone()));
+                copier.earlier_leases.extend(earlier_leases.clone());
                 unknown_leases = copier.add_missing_leases(lease_ttl_s);
                 output.put_leases(&copier.leases).await?;
                 continue;
             }
             SAFE_REVISION_BUCKET => {
-                let (key, value) = safe_revision_of(&catalog, &backup, revision).await?.to_record();
+                let (key, value) = safe_revision_of(&catalog, &backup, revision).await.to_record();
                 output.put(&key, &value).await?;
                 continue;
             }
-            REGISTRY_BUCKET if options.keeps_revocations => {
-                let restored = before_time.as_ref().unwrap_or(&backup);
-                // Damage in the newest backup is a common reason to restore an earlier one.
-                let updated = updated_registry(&catalog, restored, settings_source).await;
-                let warning =
-                    |error| format!("later revocations are undone, so repeat them: {error}");
-                warnings.extend(updated.as_ref().err().map(warning));
-                updated.ok().flatten().map(|registry| (REGISTRY_KEY, registry))
-            }
+            REGISTRY_BUCKET => registry.take().map(|registry| (REGISTRY_KEY, registry)),
             // Drop alarms. They concern members of the old cluster, and may have been cleared
             // since.
             b"alarm" => continue,
@@ -182,11 +194,11 @@ pub(crate) async fn merge_chain(
             b"auth" if auth == RestoredAuth::Disabled => Some((&b"authEnabled"[..], vec![0])),
             _ => None,
         };
-        let source = if bucket == META_BUCKET { &snapshot } else { settings_source };
-        copy_bucket(source, &bucket, replacement, &mut output).await?;
+        let input = if bucket == META_BUCKET { &snapshot } else { source.input_for(&bucket) };
+        copy_bucket(input, &bucket, replacement, &mut output).await?;
     }
     output.finish().await?;
-    Ok(RestoreOutcome { backup, revision, unknown_leases, warnings })
+    Ok(RestoreOutcome { backup, revision, unknown_leases, warnings: selection.warnings })
 }
 
 /// Copies the records of a bucket, and adds or overwrites one with `replacement`.
@@ -213,17 +225,12 @@ async fn copy_bucket(
 }
 
 /// Chooses the safe revision for a restore of `backup` at `revision`. Clients have also seen the
-/// revisions of the newest backup.
-async fn safe_revision_of(
-    catalog: &Catalog<'_>,
-    backup: &Manifest,
-    revision: i64,
-) -> Result<SafeRevision, Error> {
-    let newest = catalog.last_intact_before(u64::MAX).await?;
-    let highest = newest.map_or(0, |newest| newest.revision).max(backup.revision);
+/// revisions of the tips.
+async fn safe_revision_of(catalog: &Catalog<'_>, backup: &Manifest, revision: i64) -> SafeRevision {
+    let highest = catalog.highest_revision().await.max(backup.revision);
     let safe =
         safe_revision::choose(Timestamp::now().as_second(), highest, backup.time.as_second());
-    Ok(SafeRevision { saved: revision, safe })
+    SafeRevision { saved: revision, safe }
 }
 
 /// Returns the warning for a restore to a time before the first backup of the cluster's history.
@@ -234,35 +241,68 @@ fn later_settings_warning(Manifest { number, time, .. }: &Manifest) -> String {
     )
 }
 
-/// Opens the snapshot of `backup`'s chain, and reads the leases of `backup` itself. If the settings
-/// changed around the requested time, a restore takes the keys from the `later` backup, but the
-/// settings from this earlier one.
+/// Opens the settings and reads the leases of `backup`. If the settings changed around the
+/// requested time, a restore takes the keys from the later backup in `selection`, but the settings
+/// from this earlier one. `full` is the full backup that is already open.
 async fn open_earlier_settings(
     catalog: &Catalog<'_>,
     backup: &Manifest,
-    (later, revision): (&Manifest, i64),
-    warnings: &mut Vec<String>,
-) -> Result<(BoltInput, LeaseMap), Error> {
+    (full, open_snapshot): (&Manifest, &Rc<BoltInput>),
+    selection: &mut BackupSelection,
+) -> Result<(SettingsSource, LeaseMap), Error> {
     let Manifest { number, time, .. } = backup;
     let advice = format!(
-        "for the users and settings of backup {}, select that backup with revision {revision}",
-        later.number
+        "for the users and settings of backup {}, select that backup with revision {}",
+        selection.backup.number, selection.revision
     );
-    warnings.push(format!(
+    selection.warnings.push(format!(
         "users, roles, limits, v2 data or cluster settings changed around that time, and are \
          restored as in backup {number} of {time:.3}; {advice}"
     ));
     let opening = async {
-        let snapshot = catalog.store.open(&catalog.manifest(backup.chain_number()).await?).await?;
-        let leases = match backup.chain_number() == *number {
-            true => snapshot.leases()?,
-            false => catalog.store.open(backup).await?.leases()?,
+        let store = catalog.store;
+        let chain = catalog.chain(backup).await?;
+        let snapshot = match chain[0].id == full.id {
+            true => open_snapshot.clone(),
+            false => Rc::new(store.open(&chain[0]).await?),
         };
-        Ok((snapshot, leases))
+        let leases = if chain.len() == 1 {
+            snapshot.leases()?
+        } else {
+            store.open(backup).await?.leases()?
+        };
+        Ok((SettingsSource::open(store, &chain, snapshot).await?, leases))
     };
     opening.await.map_err(|error: Error| {
         Error::new(format!("cannot read the users of backup {number}: {error}; {advice}"))
     })
+}
+
+impl SettingsSource {
+    /// Opens the settings at the end of `chain`, which starts with `snapshot`.
+    async fn open(
+        store: &BackupStore,
+        chain: &[Manifest],
+        snapshot: Rc<BoltInput>,
+    ) -> Result<Self, Error> {
+        let settings = match chain[1..].iter().rfind(|backup| has_settings(backup)) {
+            Some(backup) => Rc::new(store.open(backup).await?),
+            None => snapshot.clone(),
+        };
+        Ok(Self { snapshot, settings })
+    }
+
+    fn input_for(&self, bucket: &[u8]) -> &BoltInput {
+        if SETTINGS_BUCKETS.contains(&bucket) { &self.settings } else { &self.snapshot }
+    }
+
+    fn buckets(&self) -> Result<BTreeSet<Bytes>, Error> {
+        let mut buckets = BTreeSet::from_iter(self.snapshot.reader.buckets()?);
+        // etcd needs the buckets for users and roles, even if they are empty.
+        buckets.retain(|name| name.starts_with(b"auth") || !SETTINGS_BUCKETS.contains(&&name[..]));
+        buckets.extend(self.settings.reader.buckets()?);
+        Ok(buckets)
+    }
 }
 
 /// Copies the revisions of all keys, and tracks which leases they need.

@@ -47,6 +47,7 @@ pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
         extension.provenance.peer_urls.extend(member.peer_urls);
     }
     Ok(Manifest {
+        id: 1,
         number: 1,
         kind: BackupKind::First,
         time,

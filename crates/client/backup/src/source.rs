@@ -12,14 +12,14 @@ use std::time::Duration;
 use client::{Client, Code, Compare, Consistency, Get, Keys, Reason, Relation, Txn};
 use prost::Message;
 use proto::V2_PROBE_REVISION;
-use proto::autopilotpb::{BackupFactsRequest, BackupFactsResponse};
+use proto::autopilotpb::{BackupFactsRequest, BackupFactsResponse, SettingsRecord};
 use proto::etcdserverpb::{HashKvResponse, ResponseHeader};
-use recovery::TimelineRelation;
 use recovery::ledger::BackupLedger;
-use recovery::succession::{Continuity, Provenance};
+use recovery::tree::Continuity;
 
 use crate::error::Error;
-use crate::manifest::{Manifest, SourceState, sha256};
+use crate::manifest::{Manifest, Provenance, SourceState, sha256};
+use crate::tips::BackupWriter;
 
 /// How often a request is sent through a proxy until it reaches the source member.
 const PROXY_ATTEMPTS_MAX: usize = 100;
@@ -46,6 +46,8 @@ pub(crate) struct SourceMember {
     pub(crate) ledger: BackupLedger,
     /// The etcdd-specific backup metadata, which is empty for etcd.
     pub(crate) metadata: BackupFactsResponse,
+    /// Whether the endpoint has sent that metadata. etcd and its proxy do not.
+    pub(crate) is_etcdd: bool,
 }
 
 /// The data from which a member computes `HashKV`.
@@ -130,7 +132,6 @@ impl SourceMember {
         };
         let provenance = Provenance {
             timeline: metadata.timeline.parse().map_err(|error| Error::new(format!("{error}")))?,
-            run: metadata.run.clone(),
             peer_urls: metadata.peer_urls.clone(),
             member: header.member_id,
             identity: None,
@@ -150,59 +151,44 @@ impl SourceMember {
             state,
             provenance,
             ledger,
+            is_etcdd: !metadata.peer_urls.is_empty(),
             metadata,
         })
     }
 
-    /// Returns the cluster's current ledger of backup IDs, including those committed since this
-    /// backup started.
-    pub(crate) async fn current_ledger(&self) -> Result<BackupLedger, Error> {
-        let request = proto::message!(BackupFactsRequest { is_linearizable: true });
-        Ok(fetch_backup_metadata(&self.client, request).await?.1)
+    pub(crate) fn as_writer(&self) -> BackupWriter<'_> {
+        BackupWriter {
+            cluster_id: &self.state.cluster_id,
+            timeline: &self.provenance.timeline,
+            ledger: &self.ledger,
+            links_backups: self.metadata.links_backups,
+        }
     }
 
-    /// Has the cluster commit an identity for this backup. Returns `None` if it has no ledger.
+    /// Has the cluster commit the identity that follows `previous`. Returns that identity, unless
+    /// the cluster has no ledger, and the resulting ledger.
     pub(crate) async fn commit_identity(
         &self,
-        previous: Option<u64>,
-    ) -> Result<Option<u64>, Error> {
+        previous: u64,
+    ) -> Result<(Option<u64>, BackupLedger), Error> {
         let request = proto::message!(BackupFactsRequest {
             commits_identity: true,
-            previous_identity: previous.unwrap_or_default(),
+            previous_identity: previous,
         });
-        let (metadata, _) = fetch_backup_metadata(&self.client, request).await?;
-        Ok(Some(metadata.identity).filter(|identity| *identity != 0))
+        let (metadata, ledger) = fetch_backup_metadata(&self.client, request).await?;
+        Ok((Some(metadata.identity).filter(|identity| *identity != 0), ledger))
     }
 
-    /// Checks whether the member's data continues `backup`, that is, whether it had the backup's
-    /// state at the backup's revision.
-    pub(crate) async fn check_continuity(
-        &self,
-        backup: &Manifest,
-        input: HashInput,
-    ) -> Result<Continuity, Error> {
-        let saved = backup.provenance();
-        let origin = &backup.origin;
-        let mut hashes = self.compare_hashes(backup, input).await?;
-        // Hashes cover only the keys. If the ledger does not confirm the backup, other data that
-        // differs may have been lost.
-        if hashes == Continuity::Continues
-            && self.provenance.timeline.compare(&saved.timeline) == TimelineRelation::Same
-            && !saved.agrees_with(&self.ledger)
-            && !self.state.has_same_settings(origin)
-        {
-            hashes = Continuity::Unknown;
-        }
-        Ok(self.provenance.continuity(&self.ledger, saved, origin.raft_index, hashes))
+    /// Returns the cluster's current [settings](crate::settings), sorted by bucket and key.
+    pub(crate) async fn settings(&self) -> Result<Vec<SettingsRecord>, Error> {
+        let request =
+            proto::message!(BackupFactsRequest { wants_settings: true, is_linearizable: true });
+        Ok(self.client.backup_facts(request).await?.settings)
     }
 
-    pub(crate) async fn compare_hashes(
-        &self,
-        backup: &Manifest,
-        input: HashInput,
-    ) -> Result<Continuity, Error> {
-        if self.state.cluster_id != backup.origin.cluster_id
-            || self.state.raft_index < backup.origin.raft_index
+    /// Checks whether the member had the state of `backup` at the backup's revision.
+    pub(crate) async fn compare_hashes(&self, backup: &Manifest) -> Result<Continuity, Error> {
+        if self.state.raft_index < backup.origin.raft_index
             || self.revision < backup.revision
             || self.state.v2_index < backup.origin.v2_index
         {
@@ -218,10 +204,12 @@ impl SourceMember {
         let hash_revision =
             if backup.revision == backup.compact_revision { 0 } else { backup.revision };
         // Hashes are comparable only if they have the same compacted revision.
-        let current = none_if_compacted(self.hash(hash_revision, input).await)?.filter(|current| {
-            (current.hash_revision, current.compact_revision)
-                == (backup.revision, backup.compact_revision)
-        });
+        let current = none_if_compacted(self.hash(hash_revision, HashInput::Cached).await)?.filter(
+            |current| {
+                (current.hash_revision, current.compact_revision)
+                    == (backup.revision, backup.compact_revision)
+            },
+        );
         let Some(current) = current else { return Ok(Continuity::Unknown) };
         if hash == current.hash || matches_legacy_hash(&self.client, backup.revision, hash).await? {
             return Ok(Continuity::Continues);
@@ -251,7 +239,7 @@ impl SourceMember {
         }
         // If no key is live, etcd also hashes the versions that a running compaction has not
         // removed yet.
-        if hash.compact_revision < 1 || !self.provenance.run.is_empty() {
+        if hash.compact_revision < 1 || self.is_etcdd {
             return Ok(false);
         }
         let count = Get::new(Keys::all()).revision(hash.hash_revision).count_only();

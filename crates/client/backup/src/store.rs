@@ -4,24 +4,25 @@
 //! Each backup has a JSON manifest and a data file, which can be encrypted (`encryption.rs`).
 
 use std::fs::{self, DirBuilder, DirEntry, File};
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use rustix::fs::{Mode, OFlags};
 
 use crate::bucket::{Bucket, BucketOptions, ListedObject};
 use crate::database::{self, BoltInput};
 use crate::encryption::{Identities, Recipients};
 use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
-use crate::names::{manifest_name, split_number};
+use crate::names::{PREFIX, split_number};
 use crate::pending::{PendingFile, sync_parent};
-use crate::snapshot_file;
+use crate::{flat, snapshot_file};
 
-/// The size limit for a manifest. A manifest contains one etcd key as a sample, encoded with up to
-/// four characters per byte. This limit fits a key of 10 MiB, the largest request size that etcd
+/// The size limit for a manifest. One from an earlier release contains an etcd key, encoded with up
+/// to four characters per byte. This limit fits a key of 10 MiB, the largest request size that etcd
 /// recommends.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
@@ -130,29 +131,13 @@ impl BackupStore {
         self.delete(&name).await.or_else(|error| self.bucket().map(drop).ok_or(error))
     }
 
-    /// Returns the numbers of the backups whose restore is [reserved](Self::reserve_restore) by one
-    /// of these peer URLs.
-    pub(crate) async fn reservations_of(&self, urls: &[String]) -> Result<Vec<u64>, Error> {
-        let mut numbers = Vec::new();
-        for ListedObject { name, .. } in self.list("restore-").await? {
-            let Some((number, digest)) = name.trim_start_matches("restore-").split_once('-') else {
-                continue;
-            };
-            if let (Ok(number), 12) = (number.parse::<u64>(), digest.len()) {
-                let owner = self.read(&name).await?;
-                numbers.extend(urls.iter().any(|url| url.as_bytes() == owner).then_some(number));
-            }
-        }
-        Ok(numbers)
-    }
-
     /// Removes the unfinished files of dead processes. The current time is taken from the
     /// modification time of the newly created `staged` file, because a file server's clock may
     /// differ from the local one.
     pub(crate) async fn remove_abandoned(&self, staged: &PendingFile) -> Result<(), Error> {
         let StoreLocation::Directory(path) = &self.location else { return Ok(()) };
         let now = modification_time(staged.path()).map_err(Error::file("read", staged.path()))?;
-        for ListedObject { name, .. } in self.list("backup-").await? {
+        for ListedObject { name, .. } in self.list(PREFIX).await? {
             // Release 0.1.4 uses the name `backup-NUMBER.json.part` for an unfinished manifest.
             let is_unfinished = name.starts_with(UNFINISHED_PREFIX) && name.ends_with(".part")
                 || split_number(&name).is_some_and(|(_, suffix)| suffix == ".json.part");
@@ -197,26 +182,27 @@ impl BackupStore {
         }
     }
 
-    /// Lists the files whose names start with `prefix`. Only a bucket reports their write times.
+    /// Lists the files and directories whose paths start with `prefix`, without descending into
+    /// the directories.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<ListedObject>, Error> {
-        let to_listed_object = |entry: DirEntry| ListedObject {
-            name: entry.file_name().display().to_string(),
-            written_s: 0,
-            bytes: fs::metadata(entry.path()).ok().map(|metadata| metadata.len()),
-        };
-        let mut files: Vec<ListedObject> = match &self.location {
-            StoreLocation::Directory(path) => fs::read_dir(path)
-                .and_then(|entries| entries.map(|entry| entry.map(to_listed_object)).collect())
-                .map_err(Error::file("list", path))?,
-            StoreLocation::Bucket(bucket) => bucket.list(prefix).await?,
+        match &self.location {
+            StoreLocation::Directory(path) => list_directory(path, prefix),
+            StoreLocation::Bucket(bucket) => bucket.list(prefix).await,
             StoreLocation::Snapshot(_) => {
-                [manifest_name(1), snapshot_file::DATA_FILE_NAME.to_owned()]
-                    .map(|name| ListedObject { name, written_s: 0, bytes: None })
-                    .into()
+                let names = [flat::manifest_path(1), snapshot_file::DATA_FILE_NAME.to_owned()];
+                Ok(names.map(|name| ListedObject { name, bytes: None }).into())
             }
-        };
-        files.retain(|file| file.name.starts_with(prefix));
-        Ok(files)
+        }
+    }
+
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, Error> {
+        match &self.location {
+            StoreLocation::Directory(path) => {
+                fs::exists(path.join(name)).map_err(Error::file("find", &path.join(name)))
+            }
+            StoreLocation::Bucket(bucket) => bucket.exists(name).await,
+            StoreLocation::Snapshot(_) => Ok(false),
+        }
     }
 
     /// Reads a small file, such as a manifest.
@@ -248,6 +234,14 @@ impl BackupStore {
         }
     }
 
+    /// Writes a file whose content is always the same, unless it exists.
+    pub(crate) async fn create_marker(&self, name: &str, content: &str) -> Result<(), Error> {
+        match self.create(name, content.into()).await {
+            Err(error) if !self.exists(name).await.is_ok_and(|exists| exists) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Creates the *staging file*: a local file for the final data of the next backup, to pass to
     /// [`put_data_file`](Self::put_data_file).
     pub(crate) fn create_staging_file(&self) -> Result<PendingFile, Error> {
@@ -269,7 +263,20 @@ impl BackupStore {
         data: PendingFile,
     ) -> Result<(), Error> {
         match &self.location {
-            StoreLocation::Directory(path) => data.persist_new(&path.join(&backup.file)),
+            StoreLocation::Directory(path) => {
+                let file = path.join(&backup.file);
+                let chain = file.parent().expect("the file is in the target");
+                if !chain.is_dir() {
+                    let created = DirBuilder::new().mode(0o700).create(chain);
+                    created.map_err(Error::file("create the directory", chain))?;
+                    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+                    let opened = rustix::fs::open(chain, flags, Mode::empty());
+                    let opened = opened.map_err(|it| Error::file("open", chain)(it.into()))?;
+                    inherit_owner(&opened.into(), path);
+                    sync_parent(chain)?;
+                }
+                data.persist_new(&file)
+            }
             StoreLocation::Bucket(bucket) => bucket.upload(&backup.file, &data, backup.bytes).await,
             StoreLocation::Snapshot(path) => Err(read_only_error(path)),
         }
@@ -340,6 +347,34 @@ impl BackupStore {
             StoreLocation::Snapshot(path) => Err(read_only_error(path)),
         }
     }
+
+    /// Deletes a directory if it exists and is empty. In a bucket, it ends with its last object.
+    pub(crate) fn delete_directory(&self, name: &str) -> Result<(), Error> {
+        let StoreLocation::Directory(path) = &self.location else { return Ok(()) };
+        match fs::remove_dir(path.join(name)) {
+            Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {
+                Ok(())
+            }
+            removed => removed.map_err(Error::file("remove", &path.join(name))),
+        }
+    }
+}
+
+/// Lists a local target like [`BackupStore::list`].
+fn list_directory(target: &Path, prefix: &str) -> Result<Vec<ListedObject>, Error> {
+    let (directory, name_prefix) = prefix.split_at(prefix.rfind('/').map_or(0, |it| it + 1));
+    let path = if directory.is_empty() { target.to_owned() } else { target.join(directory) };
+    let entries = match fs::read_dir(&path).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        // A prune may have deleted the chain since the target was listed.
+        Err(error) if error.kind() == ErrorKind::NotFound && !directory.is_empty() => Vec::new(),
+        entries => entries.map_err(Error::file("list", &path))?,
+    };
+    let to_listed = |entry: DirEntry| {
+        let name = entry.file_name().into_string().ok().filter(|it| it.starts_with(name_prefix))?;
+        let bytes = fs::metadata(entry.path()).ok().map(|metadata| metadata.len());
+        Some(ListedObject { name: format!("{directory}{name}"), bytes })
+    };
+    Ok(entries.into_iter().filter_map(to_listed).collect())
 }
 
 /// Returns the name of the file that [`BackupStore::reserve_restore`] writes.
@@ -352,7 +387,7 @@ fn read_only_error(snapshot: &Path) -> Error {
     Error::new(format!("{snapshot:?} is a snapshot file, and no backup target"))
 }
 
-fn modification_time(path: &Path) -> std::io::Result<SystemTime> {
+fn modification_time(path: &Path) -> io::Result<SystemTime> {
     path.metadata()?.modified()
 }
 
@@ -365,23 +400,27 @@ fn is_abandoned(unfinished: &Path, now: SystemTime) -> bool {
             && File::options().write(true).open(unfinished).is_ok_and(|it| it.try_lock().is_ok())
 }
 
-/// Creates an unfinished file with a unique name, so that no other process can hold its lock. When
-/// run as root, transfers the file to the directory's owner, who must be able to read it during the
-/// next backup.
+/// Creates an unfinished file with a unique name, so that no other process can hold its lock.
 fn create_pending(directory: &Path) -> Result<PendingFile, Error> {
     let name = format!("{UNFINISHED_PREFIX}-{:016x}", fastrand::u64(..));
     let file = PendingFile::for_target(&directory.join(name))?;
-    if let (Ok(created), Ok(parent)) = (file.file().metadata(), directory.metadata())
+    inherit_owner(file.file(), directory);
+    Ok(file)
+}
+
+/// If root has created `file`, transfers it to the owner of the target, who must be able to use it
+/// during the next backup.
+fn inherit_owner(file: &File, target: &Path) {
+    if let (Ok(created), Ok(parent)) = (file.metadata(), target.metadata())
         && created.uid() == 0
         && parent.uid() != 0
     {
         // Ignore errors. Some file systems have no owners, and the backup is valid regardless.
-        drop(fchown(file.file(), Some(parent.uid()), None));
+        drop(fchown(file, Some(parent.uid()), None));
     }
-    Ok(file)
 }
 
-fn decrypt_error(backup: &Manifest, error: &std::io::Error) -> Error {
+fn decrypt_error(backup: &Manifest, error: &io::Error) -> Error {
     if error.raw_os_error().is_some() {
         return Error::io(error, format!("could not copy backup {}: {error}", backup.number));
     }

@@ -1,13 +1,12 @@
-//! The replicated record of a cluster's own backups. It lets the cluster detect that another
-//! cluster writes to the same backup target.
+//! The replicated record of a cluster's own backups, which places each new one in the
+//! [tree](crate::tree).
 //!
 //! Before the manifest of a backup is written, the cluster commits an ID for that backup, called
 //! its *identity*. A clone of the cluster, or a cluster whose disks were rolled back, lacks the
-//! identities that were committed later. So it can detect that another writer saved those backups,
-//! without relying on clocks or addresses.
+//! identities that were committed later.
 //!
-//! The upper 32 bits of an identity are the same for all backups in a target, and the lower 32 bits
-//! are random. So frequent backups to one target do not displace the identities of another.
+//! The upper bits of an identity are the same for all backups in a target, and the others are
+//! random. So frequent backups to one target do not displace the identities of another.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -22,8 +21,12 @@ const IDENTITIES_MAX: usize = 1_024;
 /// More are needed if saves run concurrently, or fail after they have committed their identity.
 const IDENTITIES_PER_TARGET: usize = 16;
 
-/// The bits of an identity that identify the target.
-const TARGET_BITS: u64 = u64::MAX << 32;
+/// The bits of an identity that identify the target. The random bits keep the names of a million
+/// backups apart.
+pub const TARGET_BITS: u64 = u64::MAX << 48;
+
+/// The bits that identify the target until the cluster has enabled the tree.
+pub const FLAT_TARGET_BITS: u64 = u64::MAX << 32;
 
 /// The maximum number of members whose last corruption is retained. It is small because every
 /// backup manifest contains this list.
@@ -51,32 +54,33 @@ pub struct Corruption {
     pub index: u64,
 }
 
-/// Returns an identity for the next backup in a target. It is never 0. `previous` is the identity
-/// that the target's newest backup records.
+/// Returns an identity for the backup that follows the one with `previous`. It is never 0.
 #[must_use]
-pub fn next_identity(previous: Option<u64>, random: u64) -> u64 {
-    (previous.unwrap_or(random) & TARGET_BITS | random & !TARGET_BITS).max(1)
+pub fn next_identity(previous: Option<u64>, random: u64, target_bits: u64) -> u64 {
+    (previous.unwrap_or(random) & target_bits | random & !target_bits).max(1)
 }
 
 impl BackupLedger {
-    /// Returns whether the ledger has any identity from the same target as `identity`.
+    /// Returns whether saves that have failed after their commit are about to displace this
+    /// identity. It must then be committed again, or the next backup would lose its parent.
     #[must_use]
-    pub fn knows_target_of(&self, identity: u64) -> bool {
-        self.identities.iter().any(|known| known & TARGET_BITS == identity & TARGET_BITS)
+    pub fn is_displacing(&self, identity: u64) -> bool {
+        let of_target = self.identities.iter().filter(|it| (*it ^ identity) & TARGET_BITS == 0);
+        of_target.rev().position(|it| *it == identity) >= Some(IDENTITIES_PER_TARGET / 2)
     }
 
     /// Records the identity of a backup. A full ledger drops the oldest identity of a target that
     /// has more than it needs, or else the oldest of all.
-    pub fn add_identity(&mut self, identity: u64) {
+    pub fn add_identity(&mut self, identity: u64, target_bits: u64) {
         self.identities.push(identity);
         if self.identities.len() <= IDENTITIES_MAX {
             return;
         }
         let mut counts = BTreeMap::<u64, usize>::new();
         for identity in &self.identities {
-            *counts.entry(identity & TARGET_BITS).or_default() += 1;
+            *counts.entry(identity & target_bits).or_default() += 1;
         }
-        let is_surplus = |identity: &u64| counts[&(identity & TARGET_BITS)] > IDENTITIES_PER_TARGET;
+        let is_surplus = |identity: &u64| counts[&(identity & target_bits)] > IDENTITIES_PER_TARGET;
         self.identities.remove(self.identities.iter().position(is_surplus).unwrap_or(0));
     }
 
@@ -96,7 +100,7 @@ mod tests {
     fn a_full_ledger_drops_its_oldest_records() {
         let mut ledger = BackupLedger::default();
         for number in 0..2_000 {
-            ledger.add_identity(number);
+            ledger.add_identity(number, TARGET_BITS);
             ledger.add_corruption(number / 2, number);
         }
         assert_eq!(ledger.identities, Vec::from_iter(976..2_000));
@@ -107,18 +111,26 @@ mod tests {
     #[test]
     fn a_busy_target_does_not_displace_the_identities_of_another() {
         let mut ledger = BackupLedger::default();
-        let weekly = 1 << 32;
-        let busy = 2 << 32;
-        (0..20).for_each(|number| ledger.add_identity(next_identity(Some(weekly), number)));
-        (0..2_000).for_each(|number| ledger.add_identity(next_identity(Some(busy), number)));
+        let weekly = 1 << 48;
+        let busy = 2 << 48;
+        (0..20).for_each(|number| ledger.add_identity(weekly + number, TARGET_BITS));
+        (0..2_000).for_each(|number| ledger.add_identity(busy + number, TARGET_BITS));
         let expected = (weekly + 4..weekly + 20).chain(busy + 992..busy + 2_000);
         assert_eq!(ledger.identities, Vec::from_iter(expected));
     }
 
     #[test]
-    fn a_ledger_with_too_many_targets_forgets_the_least_recently_used() {
+    fn failing_saves_do_not_displace_their_parent() {
         let mut ledger = BackupLedger::default();
-        (1..=1_025).for_each(|target| ledger.add_identity(next_identity(None, target << 32)));
-        assert_eq!([1 << 32, 2 << 32].map(|it| ledger.knows_target_of(it + 7)), [false, true]);
+        (1..=1_024).for_each(|target| ledger.add_identity(target << 48, TARGET_BITS));
+        let parent = 1_024 << 48;
+        for random in 1..2_000 {
+            if ledger.is_displacing(parent) {
+                ledger.add_identity(parent, TARGET_BITS);
+            }
+            ledger.add_identity(next_identity(Some(parent), random, TARGET_BITS), TARGET_BITS);
+            assert!(ledger.identities.contains(&parent));
+        }
+        assert!(!ledger.is_displacing(1 << 48), "a forgotten identity must not return");
     }
 }

@@ -11,12 +11,11 @@
 //! |---|---|---|
 //! | [`TimelineGate`] | which peer messages are accepted | `node`, `host` |
 //! | [`ledger`] | which backups a cluster has written itself | `state`, `backup` |
-//! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
 //! | [`retention`] | what has expired, and which backup matches a time | `backup`, `autopilot` |
 //! | [`safe_revision`] | which revision follows a recovery | `host`, `backup`, `datadir` |
 //! | [`scrub`] | which backup is verified next | `autopilot` |
 //! | [`times`] | which revision matches a time | `member`, `backup`, `etcdctl` |
-//! | [`tree`] | which backups are a cluster's ancestors, and which it may delete | `sim` |
+//! | [`tree`] | which backups are a cluster's ancestors, and which it may delete | `backup` |
 //!
 //! # A restored or forced cluster
 //!
@@ -46,13 +45,14 @@ extern crate alloc;
 
 mod gate;
 pub mod ledger;
+mod problem;
 pub mod retention;
 pub mod safe_revision;
 pub mod scrub;
-pub mod succession;
 mod timeline;
 pub mod times;
 pub mod tree;
 
 pub use gate::TimelineGate;
+pub use problem::BackupProblemKind;
 pub use timeline::{Fork, ForkCause, MalformedTimeline, Timeline, TimelineId, TimelineRelation};

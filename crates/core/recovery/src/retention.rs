@@ -4,11 +4,8 @@
 //! time has passed as well. A monotonic clock does not survive a restart, so members keep a running
 //! total in the backups and credential records that they write. Downtime counts for at most one
 //! backup interval, so expiry can be late, and a wrong clock gains at most that interval.
-//!
-//! Backups are numbered, and form [chains](crate).
 
 use alloc::collections::BTreeSet;
-use core::ops::Range;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -63,10 +60,10 @@ impl BackupClock {
         Self { chain_began_ms: self.elapsed_ms, ..self }
     }
 
-    /// Returns the time between the start of `earlier`'s chain and this backup.
+    /// Returns the time since the clock had this value.
     #[must_use]
-    pub fn since_chain_of(self, earlier: Self) -> Duration {
-        Duration::from_millis(self.elapsed_ms.saturating_sub(earlier.chain_began_ms))
+    pub fn since(self, earlier_ms: u64) -> Duration {
+        Duration::from_millis(self.elapsed_ms.saturating_sub(earlier_ms))
     }
 }
 
@@ -88,14 +85,6 @@ impl ChainAge {
         self.wall >= period
             && (self.monotonic.is_none_or(|age| age >= period) || injected_bug!(WallClockPrunes))
     }
-}
-
-/// Returns the numbers of the backups to delete. `first_retained` is the oldest backup that is
-/// still needed. `last_hold` is the newest [hold](crate::succession), which protects all earlier
-/// backups from deletion.
-#[must_use]
-pub fn expired_backups(first_retained: u64, last_hold: Option<u64>) -> Range<u64> {
-    last_hold.map_or(0, |hold| first_retained.min(hold))..first_retained
 }
 
 /// Returns the index of the last backup at or before `time`, given the times of the backups in the

@@ -28,7 +28,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::iter;
 
-pub use ancestry::Ancestry;
+pub use ancestry::{Ancestry, Continuity};
 pub use expiry::ChainRetention;
 
 /// The place of one backup in a [`BackupTree`].
@@ -67,6 +67,18 @@ pub struct BackupTree {
     states: BTreeMap<u64, TipState>,
 }
 
+impl TipState {
+    /// Returns the name used in file names and in output.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Live => "live",
+            Self::Retired => "retired",
+            Self::Released => "released",
+        }
+    }
+}
+
 impl BackupNode {
     /// Returns whether this backup starts its chain.
     #[must_use]
@@ -86,6 +98,11 @@ impl BackupTree {
         self.nodes.insert(node.id, node);
     }
 
+    /// Adds further parents to the backup with this identity.
+    pub fn add_parents(&mut self, id: u64, parents: Vec<u64>) {
+        self.nodes.entry(id).and_modify(|node| node.parents.extend(parents));
+    }
+
     /// Records a decision about a tip. Retiring a released tip changes nothing.
     pub fn mark(&mut self, tip: u64, state: TipState) {
         self.states.insert(tip, self.state(tip).max(state));
@@ -103,13 +120,19 @@ impl BackupTree {
         self.states.get(&tip).copied().unwrap_or_default()
     }
 
+    /// Returns all backups, by number.
+    #[must_use]
+    pub fn by_number(&self) -> Vec<&BackupNode> {
+        let mut nodes = Vec::from_iter(self.nodes.values());
+        nodes.sort_by_key(|node| (node.number, node.index));
+        nodes
+    }
+
     /// Returns the backups without descendants, by number.
     #[must_use]
     pub fn tips(&self) -> Vec<&BackupNode> {
         let parents = BTreeSet::from_iter(self.nodes.values().flat_map(|node| &node.parents));
-        let mut tips = Vec::from_iter(self.nodes.values().filter(|it| !parents.contains(&it.id)));
-        tips.sort_by_key(|tip| tip.number);
-        tips
+        self.by_number().into_iter().filter(|node| !parents.contains(&node.id)).collect()
     }
 
     /// Returns a backup and its ancestors, oldest first.

@@ -23,12 +23,14 @@ mod mixed;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
+use core::convert::Infallible;
 use core::ops::Bound;
 
 use backend::{Direction, Fault, Projection, Step, Table, View};
 use bytes::Bytes;
 use mvcc::RevisionKey;
 use prost::Message;
+use proto::autopilotpb::SettingsRecord;
 use proto::limits::RECORD_KEY;
 use serde_json::json;
 use units::{NodeId, Revision};
@@ -159,6 +161,28 @@ pub fn dump<E>(
         }
     }
     Ok(Ok(()))
+}
+
+/// Returns the records that a [`dump`] has for the users, the roles, the limits and the registry.
+///
+/// # Errors
+///
+/// Fails if the storage engine does.
+pub fn settings(published: &Published) -> Result<Vec<SettingsRecord>, Fault> {
+    let mut records = Vec::new();
+    for (name, source) in BUCKETS {
+        if name.starts_with(AUTH_BUCKET) || [LIMITS, REGISTRY].contains(&name) {
+            let Ok(()) = source.for_each_record(published, &mut |key, value| {
+                records.push(proto::message!(SettingsRecord {
+                    bucket: name.into(),
+                    key: Bytes::copy_from_slice(key),
+                    value: Bytes::copy_from_slice(value),
+                }));
+                Ok::<_, Infallible>(())
+            })?;
+        }
+    }
+    Ok(records)
 }
 
 /// Returns the level to which a cluster must be raised after its state was [loaded](load()), so

@@ -25,6 +25,7 @@
 //!  12   shared settings and CA rotation in the registry; deleting a user revokes its certificates
 //!  13   the ledger of backup identities and corruptions (`records/backups.rs`);
 //!       a machine that has missed a CA rotation needs a token
+//!  14   backups form a tree, and the ledger has longer random parts in their identities
 //! ```
 //!
 //! The level is sent and stored as a suffix of the cluster version: `3.7.0+1`. The first release
@@ -35,6 +36,8 @@
 use alloc::string::ToString;
 use core::fmt;
 use core::str::FromStr;
+
+use recovery::ledger::{FLAT_TARGET_BITS, TARGET_BITS};
 
 use crate::Command;
 
@@ -50,7 +53,7 @@ impl Level {
     pub const FIRST: Self = Self(0);
 
     /// The highest level that this release supports.
-    pub const NEWEST: Self = Self(13);
+    pub const NEWEST: Self = Self(14);
 
     /// The level from which the v2 store can be written.
     pub const V2: Self = Self(6);
@@ -81,13 +84,22 @@ impl Level {
     /// token.
     pub const CA_ROTATION_LOCKOUT: Self = Self(13);
 
+    /// The level from which backups are saved in the format in which they form a tree.
+    pub const BACKUP_TREE: Self = Self(14);
+
     /// The level of a state that was restored or converted from etcd. It is the lowest that
     /// supports users.
     pub(crate) const LOADED: Self = Self(2);
 
+    /// Returns the bits of a backup's identity that identify its target.
+    #[must_use]
+    pub fn backup_target_bits(self) -> u64 {
+        if self >= Self::BACKUP_TREE { TARGET_BITS } else { FLAT_TARGET_BITS }
+    }
+
     /// Lists the features that the higher levels add, as text for an operator.
     pub fn later_features(self) -> impl Iterator<Item = &'static str> {
-        const FEATURES: [(u16, &str); 13] = [
+        const FEATURES: [(u16, &str); 14] = [
             (2, "users and roles"),
             (3, "downgrades"),
             (4, "keys above 32,493 bytes"),
@@ -101,6 +113,7 @@ impl Level {
             (12, "`etcdctl config` and CA rotation"),
             (13, "the detection of a second writer in the backup target"),
             (13, "the lockout of machines that have missed a CA rotation"),
+            (14, "incremental backups"),
         ];
         FEATURES.into_iter().filter(move |(level, _)| *level > self.0).map(|(_, feature)| feature)
     }

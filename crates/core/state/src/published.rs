@@ -184,14 +184,6 @@ impl Published {
         self.floor
     }
 
-    /// Returns whether this state was reached from `earlier` only by applying entries, without a
-    /// snapshot or a repair.
-    #[must_use]
-    pub fn descends_from(&self, earlier: &Self) -> bool {
-        // All states that one `ReplicatedState` publishes share this allocation.
-        Arc::ptr_eq(&self.last_attached, &earlier.last_attached)
-    }
-
     /// Reads the cluster's replicated record of its backups.
     ///
     /// # Errors

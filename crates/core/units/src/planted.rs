@@ -120,22 +120,19 @@ bugs! {
     ApiRenewsLocally => "A keep-alive is served without the leader.",
     ApiRepeatsWrite => "A proposed write fails with the error after which clients retry it.",
 
-    CopyTakesBackups => "A copy at other addresses saves into the original's backup target.",
     EmptyMemberForced => "An empty member with `--force-new-cluster` bootstraps a cluster.",
     FenceForgotten => "A member forgets at a restart that it has found a successor timeline.",
     ForceRepeated => "`--force-new-cluster` acts at every start.",
     OtherTimelineRemoves => "A member accepts its removal from a peer on another timeline.",
     TimelineUnchecked => "A member accepts the messages of another timeline.",
-    UnknownContinuesChain => "A backup extends a chain with which it cannot be compared.",
-    WallClockPrunes => "Retention relies on the wall clock alone.",
 
     CoexistenceForgotten => "A restore fences a cluster that has seen it with a quorum.",
-    IdentityIgnored => "A cluster treats every backup on its timeline as its own.",
     QuorumSurvivesForce => "Members with a quorum keep serving next to a forced successor.",
 
     ConcurrentSaveForks => "A backup does not name the saves that have overlapped with it.",
     ForeignBackupContinued => "A cluster takes a backup that its ledger lacks for an ancestor.",
     SharedBackupPruned => "A cluster deletes the backups that another tip needs.",
+    WallClockPrunes => "Retention relies on the wall clock alone.",
 }
 
 /// The discriminant of the active bug plus 1, or 0 if no bug is active.

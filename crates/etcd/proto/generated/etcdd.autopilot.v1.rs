@@ -520,9 +520,12 @@ pub struct BackupFactsRequest {
     /// that, because a proxy can send each request to another member.
     #[prost(bool, tag = "6")]
     pub is_linearizable: bool,
-    /// With `commits_identity`: the identity that the target's newest backup records, or 0.
+    /// With `commits_identity`: the identity of the backup's parent, or 0.
     #[prost(fixed64, tag = "7")]
     pub previous_identity: u64,
+    /// Whether the response should include `settings`.
+    #[prost(bool, tag = "8")]
+    pub wants_settings: bool,
 }
 #[non_exhaustive]
 #[derive(Eq, Hash)]
@@ -543,9 +546,6 @@ pub struct BackupFactsResponse {
     /// See `TimelineStatus.timeline`.
     #[prost(string, tag = "5")]
     pub timeline: ::prost::alloc::string::String,
-    /// A random ID that changes whenever the member starts or its data is replaced.
-    #[prost(string, tag = "6")]
-    pub run: ::prost::alloc::string::String,
     /// The peer URLs at which the cluster runs.
     #[prost(string, repeated, tag = "7")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -565,6 +565,24 @@ pub struct BackupFactsResponse {
     /// The identity that `commits_identity` has added to the ledger, or 0 if it has added none.
     #[prost(fixed64, tag = "12")]
     pub identity: u64,
+    /// Whether the cluster has enabled the format in which backups form a tree.
+    #[prost(bool, tag = "13")]
+    pub links_backups: bool,
+    /// The records of a snapshot with the users, roles, limits and registry, by bucket and key.
+    #[prost(message, repeated, tag = "14")]
+    pub settings: ::prost::alloc::vec::Vec<SettingsRecord>,
+}
+/// A record in a snapshot file. It can contain a password hash.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct SettingsRecord {
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub value: ::prost::bytes::Bytes,
 }
 /// A problem that blocks backups, or the pruning of old backups, until an operator resolves it.
 #[non_exhaustive]

@@ -4,7 +4,9 @@
 use core::fmt;
 
 use crate::authpb::User;
-use crate::autopilotpb::{BackupFactsResponse, CaRotateRequest, TokenCreateResponse};
+use crate::autopilotpb::{
+    BackupFactsResponse, CaRotateRequest, SettingsRecord, TokenCreateResponse,
+};
 use crate::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthenticateRequest, AuthenticateResponse,
     InternalAuthenticateRequest,
@@ -28,9 +30,10 @@ impl_redacted_debug! {
     AuthUserChangePasswordRequest: name;
     AuthenticateRequest: name;
     AuthenticateResponse: header;
-    BackupFactsResponse: registry_version history restored_from timeline run peer_urls;
+    BackupFactsResponse: registry_version history restored_from timeline peer_urls;
     CaRotateRequest: step force;
     InternalAuthenticateRequest: name;
+    SettingsRecord: bucket;
     TokenCreateResponse: ;
     User: name roles options;
 }

@@ -6,13 +6,14 @@
 mod current;
 mod error;
 mod mounts;
-mod ownership;
 mod problems;
 mod restore;
 mod schedule;
 mod scratch;
+mod spool;
 mod target;
 mod target_state;
+mod writer;
 
 pub use current::CurrentSchedule;
 pub(crate) use current::{backups_older_than, check_new_target};
@@ -20,4 +21,4 @@ pub use error::BackupTaskError;
 pub use restore::{
     check_flags, has_backup, must_restore, restore, restore_point, was_restored_before,
 };
-pub use target::{is_snapshot, open, open_to_restore};
+pub use target::{is_snapshot, open, open_to_restore, retire_replaced};

@@ -256,12 +256,18 @@ impl Autopilot for Pilot {
             None
         };
         let state = self.keyspace.data.published();
-        let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
+        let to_status = |fault: state::Fault| Status::data_loss(fault.to_string());
+        let ledger = state.backup_ledger().map_err(to_status)?;
+        let settings = match request.wants_settings {
+            true => state::database::settings(&state).map_err(to_status)?,
+            false => Vec::new(),
+        };
         let timeline = state.saved_timeline().map(ToString::to_string);
         let registry = state.registry();
         Ok(message!(pb::BackupFactsResponse {
             timeline: timeline.unwrap_or_default(),
-            run: format!("{}-{}", self.runtime.run_id, self.handle.data_replacements()),
+            links_backups: state.level >= Level::BACKUP_TREE,
+            settings: settings,
             peer_urls: self.running_urls(),
             ledger: ledger.encode_to_vec().into(),
             problems: self.keyspace.backup_problems.lock().clone(),

@@ -29,12 +29,21 @@ impl KeyspacePilot {
         &self,
         previous: Option<u64>,
     ) -> Result<Option<u64>, Status> {
-        if self.data.peek(|state| state.level < Level::BACKUPS) {
+        let state = self.data.published();
+        if state.level < Level::BACKUPS {
             return Ok(None);
         }
+        let ledger = state.backup_ledger().map_err(|fault| Status::data_loss(fault.to_string()))?;
         let random = u64::from_str_radix(&pki::hash(pki::new_secret())[..16], 16);
-        let identity = next_identity(previous, random.expect("a hash is hexadecimal"));
-        let committed = self.data.propose(OwnCommand::RecordBackup(identity).into()).await;
-        committed.map(|_| Some(identity)).map_err(|error| Status::unavailable(error.to_string()))
+        let random = random.expect("a hash is hexadecimal");
+        let identity = next_identity(previous, random, state.level.backup_target_bits());
+        drop(state);
+        for identity in
+            previous.filter(|it| ledger.is_displacing(*it)).into_iter().chain([identity])
+        {
+            let committed = self.data.propose(OwnCommand::RecordBackup(identity).into()).await;
+            committed.map_err(|error| Status::unavailable(error.to_string()))?;
+        }
+        Ok(Some(identity))
     }
 }

@@ -64,8 +64,6 @@ pub struct TlsListeners {
 
 /// The autopilot's in-memory state, which is lost when the member stops.
 pub(crate) struct RuntimeState {
-    /// A random ID that changes whenever the member starts.
-    pub(crate) run_id: String,
     pub(crate) started: Instant,
     pub(crate) timelines: TimelineState,
     /// The public keys of the peer certificates that this member has used.
@@ -97,10 +95,8 @@ impl Pilot {
         let directory = config.autopilot.machine_dir.clone().map(MachineDir);
         let machine_hash = directory
             .and_then(|machine_dir| Some(pki::hash(machine_dir.credential().ok()?.secret)));
-        let id = pki::new_secret();
         let started = Instant::now();
         let runtime = Arc::new(RuntimeState {
-            run_id: id,
             started,
             timelines,
             peer_keys,
@@ -251,8 +247,8 @@ impl Pilot {
             drop_expired(&mut pruned, self.observe_registry(registry));
             let mut changed = pruned.clone();
             let outcome = change(&mut changed, members);
-            // Write only if `change` modified something. Each registry write forces the next backup
-            // to be a full one, and updating just the expiry countdowns is not worth that.
+            // Write only if `change` modified something. Each registry write adds all users to the
+            // next backup, and updating just the expiry countdowns is not worth that.
             if changed != pruned {
                 drop_expired(&mut changed, Duration::ZERO);
                 *registry = changed;

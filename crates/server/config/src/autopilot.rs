@@ -68,8 +68,8 @@ pub struct RestoreConfig {
     /// `--autopilot-restore-from`: the directory or bucket to restore from, instead of the backup
     /// target.
     pub source: Option<String>,
-    /// `--autopilot-restore-number`: the number of the backup to restore.
-    pub number: Option<i64>,
+    /// `--autopilot-restore-number`: the number or the name of the backup to restore.
+    pub number: Option<String>,
     /// `--autopilot-restore-rev`: the revision to restore.
     pub revision: Option<i64>,
     /// `--autopilot-restore-time`: the point in time to restore.
@@ -156,11 +156,10 @@ impl AutopilotConfig {
         };
         let recipients = settings.text(RECIPIENTS_FLAG).split_terminator(',');
         let text = |flag| Some(settings.text(flag).to_owned()).filter(|value| !value.is_empty());
-        let number = |flag| Some(settings.int(flag)).filter(|value| *value != 0);
         let restore = RestoreConfig {
             source: text("autopilot-restore-from"),
-            number: number("autopilot-restore-number"),
-            revision: number("autopilot-restore-rev"),
+            number: text("autopilot-restore-number").filter(|value| value != "0"),
+            revision: Some(settings.int("autopilot-restore-rev")).filter(|value| *value != 0),
             time: text("autopilot-restore-time"),
             skips_hash_check: settings.bool("autopilot-restore-skip-hash-check"),
             is_interactive: false,

@@ -4,7 +4,6 @@ mod cluster;
 mod keyspace;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use budget::Memory;
 use journal::FaultKind;
@@ -166,12 +165,6 @@ impl MemberHandle {
     /// Fails with [`Error::Stopped`] if the member has stopped.
     pub async fn defragment(&self) -> Result<Defragmented, Error> {
         self.member.defragmenter.defragment().await
-    }
-
-    /// Returns how many times a snapshot or a repair has replaced this member's data since startup.
-    #[must_use]
-    pub fn data_replacements(&self) -> u64 {
-        self.member.latest.data_replacements.load(Ordering::Acquire)
     }
 
     /// Measures how recent the member's data is; see [`data_extent()`]. Returns `None` once the log

@@ -5,7 +5,7 @@ mod history;
 mod journal_health;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use journal::FaultKind;
@@ -65,8 +65,6 @@ pub(crate) struct LatestState {
     /// Whether the member is out of service, which means that its data must not be served. This is
     /// copied from the published state, because every client call reads it.
     is_out_of_service: AtomicBool,
-    /// How many times a snapshot or a repair has replaced the state.
-    pub(crate) data_replacements: AtomicU64,
     /// Whether the member can currently save backups; `None` if only its command-line flags decide.
     pub(crate) saves_backups: Mutex<Option<bool>>,
     history: Mutex<ClusterHistory>,
@@ -104,7 +102,6 @@ impl LatestState {
             leader_status: status,
             published,
             is_out_of_service,
-            data_replacements: AtomicU64::new(0),
             saves_backups: Mutex::default(),
             history: Mutex::new(history),
             events: ClusterEventLog::default(),
@@ -154,9 +151,6 @@ impl LatestState {
     pub(crate) fn publish(&self, published: Arc<Published>) {
         self.is_out_of_service.store(published.out_of_service().is_some(), Ordering::Release);
         let previous = self.published.send_replace(Arc::clone(&published));
-        if !published.descends_from(&previous) {
-            self.data_replacements.fetch_add(1, Ordering::Release);
-        }
         if previous.v2_summary() != published.v2_summary() {
             self.v2_changed.notify_one();
         }

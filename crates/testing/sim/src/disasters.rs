@@ -1,6 +1,6 @@
 //! Simulates disaster recovery: random sequences of partitions, disk losses, restores and forced
 //! starts (`--force-new-cluster`). It runs the real state machines of `lifecycle` and the decisions
-//! of `recovery` on a simple model of members, disks, clocks and a backup target.
+//! of `recovery` on a simple model of members and disks. `backups.rs` models the backup target.
 //!
 //! In this model, a log is a list of unique writes, and members that form a quorum copy the longest
 //! log among them. Each bootstrap, restore or force starts a new *history*. Production code
@@ -13,13 +13,10 @@
 //! | Two serving timelines that reach each other are reported. | `monitors` |
 //! | A force stops the old cluster, and a restore stops no working one. | `monitors`, `starts` |
 //! | A leftover force flag takes effect exactly if the one other voter is silent. | `monitors` |
-//! | Each backup restores a state that existed, and is retained long enough. | `target` |
-//! | Production can always back up, and no writer deletes another's backups. | `target` |
 
 mod events;
 mod monitors;
 mod starts;
-mod target;
 
 use std::collections::BTreeSet;
 
@@ -29,9 +26,6 @@ use lifecycle::fencing::{TimelineRecord, accepts_removal};
 use lifecycle::force::ForceRecord;
 use lifecycle::timeline_monitor::TimelineMonitor;
 use raftlog::Identity;
-use recovery::ledger::BackupLedger;
-use recovery::retention::{BackupClock, VersionTimer};
-use recovery::succession::Provenance;
 use recovery::{ForkCause, Timeline, TimelineGate, TimelineId};
 use units::{ClusterId, NodeId, Time};
 
@@ -39,13 +33,16 @@ use crate::random::Random;
 use crate::tally::{RunLog, Tally};
 use crate::violation::{Violation, ensure};
 
-/// The number of steps in a run. It is enough for a dozen disasters, and for backups to expire.
+/// The number of steps in a run. It is enough for a dozen disasters.
 const STEPS: u64 = 400;
 
 /// The number of machines at production addresses. They come first; the others run clones and
 /// restore drills.
 const PRODUCTION: usize = 3;
 const MACHINES: usize = 5;
+
+/// How often a member that has a quorum saves a backup.
+const BACKUP_PERMILLE: u64 = 100;
 
 /// All histories have one cluster ID, as if the operator always used the same token and URLs.
 const CLUSTER: u64 = 1;
@@ -54,13 +51,8 @@ struct DisasterRun<'a> {
     random: Random,
     tally: &'a mut Tally,
     hosts: Vec<Host>,
-    backups: Vec<Backup>,
-    /// Retention holds: all backups with a lower number than one of these are protected from
-    /// deletion.
-    holds: BTreeSet<u64>,
-    /// The machines on which `etcdd init --restore` has selected the backup target, each with the
-    /// number of the newest backup at that time.
-    reservations: BTreeSet<(usize, u64)>,
+    /// The disks from which backups were saved.
+    backups: Vec<DiskImage>,
     /// The true time, in steps.
     now: u64,
     /// Whether the members use the autopilot, with which the force flag takes effect only once.
@@ -80,7 +72,6 @@ struct Host {
     has_force_flag: bool,
     /// Whether the member has not run since the operator set that flag.
     is_force_requested: bool,
-    clock_error: i64,
 }
 
 #[derive(Clone, Default)]
@@ -89,9 +80,6 @@ struct DiskImage {
     history: u64,
     timeline: Timeline,
     log: Vec<u64>,
-    ledger: BackupLedger,
-    /// Whether this member's data differs from its log, unnoticed.
-    is_corrupt: bool,
     /// Whether the history has had a leader.
     has_had_leader: bool,
     voters: BTreeSet<usize>,
@@ -116,8 +104,6 @@ struct DiskImage {
 }
 
 struct MemberProcess {
-    run_id: u64,
-    backup_timer: VersionTimer,
     /// The step at which the process started.
     started_at: u64,
     /// Whether the member has a leftover force flag, and one other voter, which has not responded
@@ -131,27 +117,6 @@ struct MemberProcess {
     monitor: TimelineMonitor,
 }
 
-#[derive(Clone, Default)]
-struct Backup {
-    /// The writes that a restore of this backup yields.
-    state: Vec<u64>,
-    /// Whether a restore of this backup yields corrupt data.
-    is_corrupt: bool,
-    /// Whether this is a scheduled backup, which commits its own identity to the log. A manual
-    /// backup does not.
-    is_scheduled: bool,
-    /// Whether an operator has released it, so that later writers may delete it.
-    is_released: bool,
-    provenance: Provenance,
-    number: u64,
-    is_full: bool,
-    clock: BackupClock,
-    wall_time: i64,
-    true_time: u64,
-    history: u64,
-    forks: Vec<(u64, ForkCause)>,
-}
-
 /// Runs one sequence of disasters.
 pub(crate) fn run(
     mut random: Random,
@@ -161,18 +126,8 @@ pub(crate) fn run(
     let disaster_permille = *random.pick(&[30, 100, 250]);
     let hosts = (0..MACHINES).map(|_| Host::default()).collect();
     let has_autopilot = random.permille(300);
-    let (backups, holds, reservations, now, survivors) = Default::default();
-    let mut run = DisasterRun {
-        random,
-        tally,
-        hosts,
-        backups,
-        holds,
-        reservations,
-        now,
-        has_autopilot,
-        survivors,
-    };
+    let (backups, now, survivors) = Default::default();
+    let mut run = DisasterRun { random, tally, hosts, backups, now, has_autopilot, survivors };
     run.install(
         0..PRODUCTION,
         DiskImage { voters: (0..PRODUCTION).collect(), ..DiskImage::default() },
@@ -211,7 +166,9 @@ impl DisasterRun<'_> {
     fn serve(&mut self, at: usize) -> Result<(), Violation> {
         if let Some(group) = self.quorum_of(at) {
             self.replicate(&group)?;
-            self.save_backup(at, &group)?;
+            if self.random.permille(BACKUP_PERMILLE) {
+                self.backups.push(self.disk(at).clone());
+            }
         }
         self.check_removal_claims(at)?;
         self.tick_monitor(at)?;
@@ -237,11 +194,6 @@ impl DisasterRun<'_> {
                     own.history == leader.history || !own.has_had_leader,
                     "machine {at} discards acknowledged writes for another history"
                 );
-                // A member stops if its committed entries conflict with the leader's. Model that as
-                // a new process.
-                let process = self.process_mut(at);
-                process.run_id = write;
-                process.backup_timer = VersionTimer::default();
             }
             *self.disk_mut(at) = own.with_data_of(&leader);
             self.process_mut(at).must_force_if_alone &= group.len() == 1;
@@ -347,8 +299,8 @@ impl DiskImage {
 
     /// Returns this disk with the replicated state of `other`.
     fn with_data_of(self, other: &Self) -> Self {
-        let Self { history, timeline, log, ledger, has_had_leader, voters, removed, forks, .. } =
+        let Self { history, timeline, log, has_had_leader, voters, removed, forks, .. } =
             other.clone();
-        Self { history, timeline, log, ledger, has_had_leader, voters, removed, forks, ..self }
+        Self { history, timeline, log, has_had_leader, voters, removed, forks, ..self }
     }
 }

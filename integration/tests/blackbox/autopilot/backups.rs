@@ -189,10 +189,14 @@ fn a_full_or_hung_target_blocks_neither_clients_nor_shutdown() {
     etcdctl.run(&["put", "full", "1"]);
     fs::remove_file(filler).expect("the file exists");
     put_and_wait_for_backup(&etcdctl, "saved", target);
-    assert_eq!(disk.path().join("backup-0000000001.json").metadata().unwrap().uid(), 379);
+    let manifest = crate::backup::manifest_path(target, 1).unwrap();
+    for path in [&manifest, manifest.parent().unwrap()] {
+        assert_eq!(path.metadata().unwrap().uid(), 379);
+    }
 
     // Opening a FIFO without a writer blocks, like opening a file on an unreachable file server.
-    succeed(Command::new("mkfifo").arg(disk.path().join("backup-0000099999.json")));
+    let name = format!("backup-0000099999-{:016x}-{:016x}-1.json", 1_u64 << 40, 0);
+    succeed(Command::new("mkfifo").arg(manifest.with_file_name(name)));
     member.wait_for_log(&["still waiting for --backup-target"]);
     etcdctl.run(&["put", "hangs", "1"]);
     assert_eq!(etcdctl.json(&["get", "--prefix", ""])["count"], 3);

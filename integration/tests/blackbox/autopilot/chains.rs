@@ -1,10 +1,10 @@
 //! Tests backup chains (a full backup and the incremental backups after it) with damaged files,
 //! wrong clocks, full targets, and clusters whose history has diverged from the backups.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use integration::{Cluster, Etcdctl, Member, Server};
 use jiff::Timestamp;
@@ -12,6 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
+use crate::backup::{files_below, manifest_path};
 use crate::disk_full::Disk;
 use crate::doctor::Report;
 use crate::doctor::members::set_faults;
@@ -24,14 +25,15 @@ fn start_with_backups(target: &str, flags: &[&str]) -> (Cluster, Etcdctl) {
     let own = ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
     let cluster = Cluster::start_with(1, &[&own, flags].concat());
     let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
     put_and_wait_for_backup(&etcdctl, "first", target);
     (cluster, etcdctl)
 }
 
 fn files(target: &Path, extension: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(target).expect("listed").map(|entry| entry.expect("listed").path());
-    let mut paths = Vec::from_iter(paths.filter(|it| it.extension() == Some(extension.as_ref())));
-    paths.sort();
+    let mut paths = files_below(target);
+    paths.retain(|it| it.extension() == Some(extension.as_ref()));
+    paths.retain(|it| !it.ends_with("backup-9999999999.json"));
     paths
 }
 
@@ -44,7 +46,7 @@ pub(super) fn write_and_compact(etcdctl: &Etcdctl) {
 
 /// Makes two writes and calls `save`. Then rolls the member's data directory back to before those
 /// writes.
-pub(super) fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
+pub(crate) fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
     let old = member.data_dir.with_extension("old");
     member.kill();
     copy(&member.data_dir, &old);
@@ -57,7 +59,7 @@ pub(super) fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl 
 }
 
 #[test]
-fn a_forced_cluster_starts_a_new_chain_and_a_wiped_cluster_is_rejected() {
+fn a_forced_cluster_that_lacks_a_backup_makes_a_second_tip() {
     let mut cluster = Cluster::start(3);
     wait_for_timeline(&mut cluster);
     cluster.make_leader(0);
@@ -78,18 +80,13 @@ fn a_forced_cluster_starts_a_new_chain_and_a_wiped_cluster_is_rejected() {
     let report = Report::wait_for(&last, &["--backup", &target], &["backup-missing"]);
     report.check_mentions("backup-missing", "another timeline");
     assert_eq!(last.json(&save)["kind"], "new_history");
+    last.wait_for_rejection(&["backup", "verify", &target], "has several tips");
+    last.run(&[&save[..], &["--new-cluster"]].concat());
     let mut read = Command::new(&last.path);
     read.args(["get", "deleted", "--snapshot", &target, "--identity-file", &key]);
     assert!(integration::succeed(&mut read).contains("precious"));
     fs::write(&key, b"age-encryption.org/v1\n-> scrypt \xff").unwrap();
     assert!(String::from_utf8_lossy(&read.output().unwrap().stderr).contains("passphrase"));
-
-    cluster.members[2].kill();
-    cluster.members.iter_mut().for_each(Member::wipe);
-    cluster.start_all();
-    write_and_compact(&first);
-    (0..20).for_each(|_| drop(first.run(&["put", "more", ""])));
-    assert!(first.try_run(&save).is_err_and(|it| it.contains("has another history")));
 }
 
 #[test]
@@ -101,7 +98,7 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     let output = etcdctl.run(&save);
-    assert!(output.contains("may not continue"), "{output}");
+    assert!(output.contains("restored or replaced"), "{output}");
     assert!(output.contains("Deleted backups: 0"), "{output}");
     write_and_compact(&etcdctl);
     assert!(etcdctl.run(&[&save[..], &["--full"]].concat()).contains("Deleted backups: 1"));
@@ -120,7 +117,8 @@ fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
     force_new_cluster(&mut cluster.members[0]);
     (0..2).for_each(|_| drop(etcdctl.run(&["put", "filler", "current"])));
     recorded_time(&etcdctl);
-    let time = format!("--time={}", etcdctl.json(&save[..3])["time"].as_str().unwrap());
+    let saved = etcdctl.json(&["backup", "save", &target, "--new-cluster"]);
+    let time = format!("--time={}", saved["time"].as_str().unwrap());
     assert!(etcdctl.run(&save).contains("Deleted backups: 1"));
     for (point, file) in [(&*time, format!("{file}-time")), ("--rev=3", format!("{file}-rev"))] {
         assert!(etcdctl.run(&["backup", "restore", &target, &file, point]).contains("backup 3"));
@@ -128,7 +126,7 @@ fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
 }
 
 #[test]
-fn a_time_before_a_forced_start_selects_backups_with_writes_that_the_survivor_lost() {
+fn a_time_before_a_forced_start_finds_the_writes_that_the_survivor_lost() {
     let mut cluster = Cluster::start(1);
     wait_for_timeline(&mut cluster);
     let etcdctl = cluster.own_etcdctl().with_long_timeout();
@@ -144,13 +142,15 @@ fn a_time_before_a_forced_start_selects_backups_with_writes_that_the_survivor_lo
     recorded_time(&etcdctl);
     etcdctl.run(&save);
 
-    let at_time = etcdctl.run(&["backup", "verify", &target, &time]);
-    assert!(at_time.contains("backup 1: revision 3"), "{at_time}");
-    let newest = etcdctl.output(&["backup", "restore", &target, &file], "");
-    assert!(String::from_utf8_lossy(&newest.stderr).contains("backup 1 is ahead"), "{newest:?}");
-    let get = ["get", "k", "--snapshot", &target, &time];
-    let stderr = Command::new(&etcdctl.path).args(get).output().unwrap().stderr;
-    assert!(String::from_utf8_lossy(&stderr).contains("of backup 1\n"), "{stderr:?}");
+    etcdctl.wait_for_rejection(&["backup", "restore", &target, &file], "has several tips");
+    etcdctl.run(&[&save[..], &["--new-cluster"]].concat());
+    let at_time = etcdctl.output(&["backup", "verify", &target, &time], "");
+    // Depending on its time map, the survivor has a state for that time too.
+    let found = String::from_utf8([at_time.stdout, at_time.stderr].concat()).unwrap();
+    assert!(
+        found.contains("Verified backup 1: revision 3") || found.contains("--number=1-"),
+        "{found}"
+    );
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
 
         let rollback =
             ["rollback", "filler", "-y", "--from-backup", &target, "--time", &time, "--plan-file"];
-        let rollback = [&rollback[..], &[&plan, "--exact"]].concat();
+        let rollback = [&rollback[..], &[&plan, "--exact", "--number=1"]].concat();
         assert!(etcdctl.try_run(&rollback).unwrap_err().contains("pass --other-history"));
         etcdctl.run(&[&rollback[..], &["--other-history"]].concat());
         assert_eq!(etcdctl.run(&["get", "filler"]), "filler\nlost\n");
@@ -230,7 +230,7 @@ fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_fails() {
 }
 
 #[test]
-fn restoring_a_time_during_a_drill_requires_a_backup_number_even_without_holds() {
+fn a_time_that_a_retired_line_has_too_needs_a_name() {
     let [mut production, mut drill] = [(); 2].map(|()| Cluster::start(1));
     wait_for_timeline(&mut production);
     production.members[0].terminate();
@@ -246,18 +246,14 @@ fn restoring_a_time_during_a_drill_requires_a_backup_number_even_without_holds()
         let saved = etcdctl.json(&["backup", "save", &target, "--new-cluster"]);
         saved["time"].as_str().unwrap().parse::<Timestamp>().unwrap()
     });
-    for time in &times[..3] {
-        let time = format!("--time={}", *time + Duration::from_millis(1));
-        let restored = drill.own_etcdctl().try_run(&["backup", "restore", &target, &file, &time]);
-        assert!(restored.unwrap_err().contains("  backup 4:"));
-    }
-    let time = format!("--time={}", times[0] + Duration::from_millis(1));
-    let first = format!(", from {}\n  backup 2:", production.members[0].peer_url);
-    for (number, expected) in [("--number=4", &*first), ("--number=9", "has no backup 9")] {
-        let restore = ["backup", "restore", &target, &file, &time, number];
-        let error = drill.own_etcdctl().try_run(&restore).unwrap_err();
-        assert!(error.contains(expected), "{error}");
-    }
+    let restore = |time: Timestamp, flags: &[&str]| {
+        let restore = ["backup", "restore", &target, &file, &format!("--time={time}")];
+        drill.own_etcdctl().try_run(&[&restore, flags].concat())
+    };
+    let error = restore(times[2], &[]).unwrap_err();
+    assert!(error.contains(&format!("from {}: run `", drill.members[0].peer_url)), "{error}");
+    assert!(restore(times[2], &["--number=9"]).unwrap_err().contains("has no backup 9"));
+    assert!(restore(times[2], &["--number=3"]).unwrap().contains("from backup 3"));
 }
 
 #[test]
@@ -279,7 +275,7 @@ fn a_backup_from_a_slow_clock_needs_its_number_and_does_not_affect_retention() {
     integration::succeed(save.arg(format!("--endpoints={}", etcdctl.endpoints[0])));
 
     let error = etcdctl.try_run(&["backup", "verify", target, "--time", &time]).unwrap_err();
-    assert!(error.contains("ahead of other") && error.contains("--number=2 --rev=2"), "{error}");
+    assert!(error.contains("ahead of other") && error.contains("--rev=2`"), "{error}");
     assert_eq!(etcdctl.run(&["backup", "prune", target, "--keep-for=7d"]), "Deleted backups: 0\n");
 }
 
@@ -288,7 +284,7 @@ fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
     let (mut cluster, etcdctl) = start_with_backups(target, &[]);
-    etcdctl.run(&["role", "add", "starts-a-chain"]);
+    etcdctl.run(&["backup", "save", target, "--full", "--encrypt-to", RECIPIENT]);
     put_and_wait_for_backup(&etcdctl, "second", target);
     let before = files(backups.path(), "json");
     for fault in ["FAULT_CLOCK_AHEAD_S=864000", "FAULT_CLOCK_AHEAD_S=0"] {
@@ -296,7 +292,7 @@ fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
         cluster.members[0].restart();
         (0..2).for_each(|_| _ = put_and_wait_for_backup(&etcdctl, "later", target));
     }
-    assert!(files(backups.path(), "json").starts_with(&before));
+    assert!(before.iter().all(|manifest| manifest.exists()));
     let file = format!("{target}/restored");
     let error = etcdctl
         .try_run(&["backup", "restore", target, &file, "--time=2999-01-01T00:00:00Z"])
@@ -316,8 +312,47 @@ fn backups_expire_although_the_member_restarts_before_each() {
         set_faults(&mut cluster, 0, &[&format!("FAULT_CLOCK_AHEAD_S={}", hours * 3_600)]);
         cluster.members[0].start();
     }
-    let first = backups.path().join("backup-0000000001.json");
-    harness::until("the first backup has expired", || !first.exists());
+    harness::until("the first backup has expired", || manifest_path(target, 1).is_none());
+}
+
+#[test]
+fn scheduled_backups_keep_every_revision_across_compactions_and_full_backups() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    // With this retention, a full backup is due every few seconds.
+    let (cluster, etcdctl) = start_with_backups(target, &["--backup-keep-for=3s"]);
+    let mut client = cluster.members[0].client();
+    let mut ranges = BTreeSet::new();
+    harness::until("three more chains have started", || {
+        client.put("key", "").unwrap();
+        let revision = etcdctl.json(&["put", "key", ""])["header"]["revision"].to_string();
+        etcdctl.run(&["compaction", &revision]);
+        let listed = etcdctl.output(&["backup", "list", target, "-wjson"], "").stdout;
+        for line in String::from_utf8(listed).unwrap().lines() {
+            let backup: Value = line.parse().unwrap();
+            let [number, first, last] =
+                ["number", "oldest_revision", "revision"].map(|it| backup[it].as_i64().unwrap());
+            ranges.insert((number, first, last, backup["kind"].to_string()));
+        }
+        ranges.iter().filter(|it| it.3 == "\"due\"").count() >= 3
+    });
+    assert!(ranges.iter().all(|it| it.3 != "\"compacted\""), "{ranges:?}");
+    let newest = ranges.last().unwrap().2;
+    let is_saved = |revision| ranges.iter().any(|it| (it.1..=it.2).contains(&revision));
+    assert!((2..=newest).all(is_saved), "{ranges:?}");
+}
+
+#[test]
+fn a_shorter_retention_flag_does_not_delete_earlier_backups() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let (mut cluster, etcdctl) = start_with_backups(target, &[]);
+    let last = etcdctl.json(&["backup", "save", target, "--full", "--encrypt-to", RECIPIENT]);
+    cluster.members[0].add_flag("--backup-keep-for=2s".into());
+    cluster.members[0].restart();
+    let later = last["number"].as_u64().unwrap() + 8;
+    harness::until("later chains exist", || manifest_path(target, later).is_some());
+    assert!(manifest_path(target, 1).is_some());
 }
 
 #[test]
@@ -346,16 +381,15 @@ fn expired_chains_are_deleted_to_free_space_in_a_full_target() {
     harness::require_root();
     let disk = Disk::of_size("8m");
     let target = &disk.path().display().to_string();
-    let (mut cluster, etcdctl) = start_with_backups(target, &[]);
-    for role in ["one", "two", "three"] {
-        etcdctl.run(&["role", "add", role]);
-        put_and_wait_for_backup(&etcdctl, role, target);
-    }
-    let member = &mut cluster.members[0];
-    member.terminate();
+    let mut cluster = Cluster::start(1);
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
+    (0..4).for_each(|_| drop(etcdctl.run(&["backup", "save", target, "--full"])));
     fs::write(disk.path().join("filler"), vec![1; 9 << 20]).expect_err("the disk is smaller");
+    let member = &mut cluster.members[0];
+    member.add_flag(format!("--backup-target={target}"));
+    member.add_flag("--backup-interval=1s".into());
     member.add_flag("--backup-keep-for=2s".into());
-    member.start();
+    member.restart();
     member.wait_for_log(&["failed to save a backup", "space left"]);
     member.wait_for_log(&["saved a backup"]);
 }

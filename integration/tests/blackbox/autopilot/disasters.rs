@@ -145,7 +145,7 @@ fn old_machines_stay_fenced_while_a_machine_restored_to_an_earlier_revision_is_d
 }
 
 #[test]
-fn a_drill_and_a_forced_clone_only_read_the_target() {
+fn a_restore_retires_the_tip_that_it_replaces_until_its_writer_saves_again() {
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
     let flags = ["--backup-target", target, "--backup-interval=1s"];
@@ -153,19 +153,17 @@ fn a_drill_and_a_forced_clone_only_read_the_target() {
     let etcdctl = production.own_etcdctl().with_long_timeout();
     put_and_wait_for_backup(&etcdctl, "saved", target);
     production.members[0].kill();
-    let listed = etcdctl.run(&["backup", "list", target]);
 
-    let clone = Cluster::prepare(Server::under_test(), 1, &[&flags[..], &[FORCE]].concat());
-    copy(&production.members[0].data_dir, &clone.members[0].data_dir);
-    let mut copies = [clone, prepare_restoring_member(&flags)];
-    for member in copies.iter_mut().flat_map(|cluster| &mut cluster.members) {
-        member.start();
-        check_has_key(member, "saved");
-        member.wait_for_log(&["failed to save a backup", "may be a copy"]);
-    }
-    assert_eq!(etcdctl.run(&["backup", "list", target]), listed);
+    let mut restored = prepare_restoring_member(&flags);
+    restored.start_all();
+    check_has_key(&restored.members[0], "saved");
+    put_and_wait_for_backup(&restored.own_etcdctl().with_long_timeout(), "restored", target);
+    assert!(etcdctl.run(&["backup", "list", target]).contains("held, retired tip"));
+    assert!(etcdctl.run(&["backup", "verify", target]).contains("2 keys"));
+
     production.members[0].start();
     put_and_wait_for_backup(&etcdctl, "later", target);
+    etcdctl.wait_for_rejection(&["backup", "verify", target], "has several tips");
 }
 
 #[test]
@@ -187,7 +185,7 @@ fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
             expected
         );
     }
-    assert_eq!(fs::read_dir(&source).unwrap().count(), 8);
+    assert_eq!(crate::backup::files_below(source.as_ref()).len(), 10);
     let mut missing = prepare_restoring_member(&[
         "--autopilot-restore-from",
         &source,
@@ -339,7 +337,7 @@ fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exis
 }
 
 #[test]
-fn init_warns_if_it_restores_the_backup_of_a_rolled_back_disk() {
+fn init_needs_a_name_to_restore_after_a_disk_was_rolled_back() {
     let mut machine = Machine::new("a");
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
@@ -355,8 +353,10 @@ fn init_warns_if_it_restores_the_backup_of_a_rolled_back_disk() {
     machine.spawn(&["init"]).wait_for("saved a backup");
     machine.stop();
     fs::remove_dir_all(machine.file("data")).unwrap();
-    let line = machine.spawn(&["init", "--restore", target]).wait_for("is ahead");
-    assert!(line.starts_with("Warning: "), "{line}");
+    let line = machine.spawn(&["init", "--restore", target]).wait_for("pass `--number=");
+    let flag = crate::doctor::commands_in(&line).next().unwrap();
+    machine.init(&["--restore", target, flag]);
+    assert_eq!(machine.etcdctl().run(&["get", "lost"]), "lost\nprecious\n");
 }
 
 #[test]

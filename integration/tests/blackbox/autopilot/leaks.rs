@@ -89,7 +89,7 @@ impl BackupKey {
             let identities = [&self.0 as &dyn age::Identity].into_iter();
             read_to_string(age::Decryptor::new(&sealed[..]).ok()?.decrypt(identities).ok()?).ok()
         };
-        let files = fs::read_dir(target).into_iter().flatten().flatten().map(|it| it.path());
+        let files = crate::backup::files_below(target).into_iter();
         let manifests = files.filter(|it| it.extension().is_some_and(|it| it == "json"));
         manifests.flat_map(fs::read).filter_map(open).any(|text| text.contains(wanted))
     }

@@ -34,48 +34,53 @@ fn fill_ledger(cluster: &Cluster, previous_identity: u64) {
 }
 
 #[test]
-fn a_rolled_back_disk_gets_a_hold_after_many_backups_to_other_targets() {
-    for (previous_identity, reason) in [(1, "another writer"), (0, "may not continue")] {
+fn a_rolled_back_disk_makes_a_second_tip_after_many_backups_to_other_targets() {
+    for previous_identity in [1 << 48, 0] {
         let (mut cluster, etcdctl, target) = start_with_backup();
         let save = ["backup", "save", &target, "--keep=1"];
         roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
         write_and_compact(&etcdctl);
         fill_ledger(&cluster, previous_identity);
-        let output = etcdctl.run(&save);
-        assert!(output.contains(reason) && output.contains("Deleted backups: 0"), "{output}");
+        assert!(etcdctl.run(&save).contains("Deleted backups: 0"));
+        etcdctl.wait_for_rejection(&["backup", "verify", &target], "has several tips");
     }
 }
 
 #[test]
-fn a_moved_cluster_needs_no_hold_after_many_backups_to_other_targets() {
-    // After a compaction, only the identity shows that the backup is the cluster's own.
-    for (previous_identity, compacts) in [(1, true), (0, false)] {
-        let (mut original, _, target) = start_with_backup();
-        let mut moved = stop_and_clone(&mut original);
-        moved.start_all();
-        let etcdctl = moved.own_etcdctl().with_long_timeout();
-        etcdctl.run(&["put", "second", ""]);
-        if compacts {
-            etcdctl.run(&["compaction", "3"]);
-        }
-        fill_ledger(&moved, previous_identity);
-        let expected = if compacts { "compacted" } else { "changes" };
-        assert_eq!(etcdctl.json(&["backup", "save", &target])["kind"], expected);
-    }
+fn a_moved_cluster_continues_its_chain_after_many_backups_to_another_target() {
+    let (mut original, etcdctl, target) = start_with_backup();
+    let name = etcdctl.json(&["backup", "list", &target])["name"].as_str().unwrap().to_owned();
+    let identity = u64::from_str_radix(&name["1-".len()..], 16).unwrap();
+    let mut moved = stop_and_clone(&mut original);
+    moved.start_all();
+    let etcdctl = moved.own_etcdctl().with_long_timeout();
+    etcdctl.run(&["put", "second", ""]);
+    fill_ledger(&moved, !identity);
+    assert_eq!(etcdctl.json(&["backup", "save", &target])["kind"], "changes");
 }
 
 #[test]
-fn a_cluster_that_was_reopened_for_etcd_needs_no_hold() {
+fn a_cluster_continues_its_chain_after_many_saves_that_have_failed_after_their_commit() {
+    let (cluster, etcdctl, target) = start_with_backup();
+    let name = etcdctl.json(&["backup", "list", &target])["name"].as_str().unwrap().to_owned();
+    fill_ledger(&cluster, u64::from_str_radix(&name["1-".len()..], 16).unwrap());
+    assert_eq!(etcdctl.json(&["backup", "save", &target])["kind"], "changes");
+}
+
+#[test]
+fn a_cluster_that_is_reopened_for_etcd_continues_its_line() {
     let (_cluster, etcdctl, target) = start_with_backup();
     for step in ["reopen", "finish"] {
         eventually(WAIT_MAX, step, || etcdctl.try_run(&["migrate", step]));
+        assert_ne!(etcdctl.json(&["backup", "save", &target])["kind"], "new_history");
     }
     wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
-    assert_ne!(etcdctl.json(&["backup", "save", &target])["kind"], "new_history");
+    etcdctl.run(&["backup", "save", &target]);
+    etcdctl.run(&["backup", "verify", &target]);
 }
 
 #[test]
-fn a_copy_from_before_the_first_backup_of_a_target_is_a_second_writer() {
+fn a_copy_from_before_the_first_backup_of_a_target_makes_a_second_tip() {
     // The copy lacks either a user, or a key that it can no longer compare.
     for (change, compacts) in [(["user", "add", "lost:p"], false), (["put", "lost", ""], true)] {
         let (mut original, etcdctl, first_target) = start_with_backup();
@@ -93,6 +98,6 @@ fn a_copy_from_before_the_first_backup_of_a_target_is_a_second_writer() {
         }
         assert_eq!(etcdctl.json(&["backup", "save", &target])["kind"], "new_history");
         let error = etcdctl.try_run(&["backup", "restore", &target, &file]).unwrap_err();
-        assert!(error.contains("two clusters have saved"), "{error}");
+        assert!(error.contains("has several tips"), "{error}");
     }
 }

@@ -119,7 +119,7 @@ fn a_cluster_from_etcd_adopts_the_autopilot_and_backups_member_by_member() {
     eventually(WAIT_MAX, "the end of the move", || etcdctl.try_run(&["migrate", "finish"]));
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
     let ledger = load.finish();
-    until("a backup", || target.join("backup-0000000001.json").exists());
+    until("a backup", || crate::backup::manifest_path(&target, 1).is_some());
     cluster.members[1].kill();
     cluster.members[1].wipe();
     cluster.members[1].start();

@@ -57,18 +57,12 @@ fn restart(root: &Path, backups: &str) {
     let admin = admin(root);
     check_hash(&admin, 5, 1_612_282_169);
     put_and_wait_for_backup(&admin, "later", backups);
-    let recorded = admin.run(&["backup", "list", backups]).lines().count();
     check_fails_before_upgrade_finish(root, &admin);
     admin.run(&["upgrade", "finish"]);
+    wait_for_line(&admin, &["backup", "list", backups], &["the format has changed"]);
     put_and_wait_for_backup(&admin, "later", backups);
     let listed = admin.run(&["backup", "list", backups]);
-    // Recording the moved target in the registry (the autopilot's replicated state) causes a full
-    // backup. Any other full backup would mean a broken chain.
-    let mut added = listed.lines().skip(recorded);
-    assert!(
-        added.all(|it| it.ends_with("changes, encrypted") || it.contains("registry")),
-        "{listed}"
-    );
+    assert!(listed.ends_with("changes, encrypted\n"), "{listed}");
     let [identity, _] = identity_files(root);
     let verified = admin.run(&["backup", "verify", backups, "--identity-file", &identity]);
     assert!(verified.contains("3 keys"), "{verified}");

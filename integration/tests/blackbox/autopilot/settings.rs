@@ -116,7 +116,6 @@ fn joins_and_restores_use_the_current_values_but_a_drill_has_its_own_target() {
     assert!(user.can_put(&drill));
     wait_for_line(&etcdctl, &["backup", "list", own], &["encrypted"]);
     assert_eq!([QUOTA, "backup-target"].map(|it| config_value(&drill, it)), ["7000000", own]);
-    check_fails(&drill.etcdctl(), &format!("config set backup-target={second}"), "another cluster");
     assert_eq!(etcdctl.run(&["backup", "list", second]), before);
 
     fs::remove_dir_all(a.file("data")).unwrap();

@@ -1,6 +1,6 @@
 //! Tests conflicts between clusters that save to the same backup target, and the recovery commands
-//! that the log and `etcdctl doctor` suggest. In a conflict, a *hold* keeps retention from deleting
-//! the other writer's backups.
+//! that the log and `etcdctl doctor` suggest. Each cluster's backups end in a *tip*, and no
+//! cluster deletes those that another tip needs.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use super::chains::roll_back_disk;
 use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
+use crate::backup::manifest_path;
 use crate::debug::metric;
 use crate::disk_full::Disk;
 use crate::doctor::{Report, commands_in, run_in_shell};
@@ -75,8 +76,21 @@ impl BackupTarget {
             .collect()
     }
 
-    fn held_numbers(&self, etcdctl: &Etcdctl) -> Vec<u64> {
-        self.numbers_where(etcdctl, "held", &true.into())
+    /// Returns the numbers of the live tips, or none if there is only one tip.
+    fn live_tips(&self, etcdctl: &Etcdctl) -> Vec<u64> {
+        self.numbers_where(etcdctl, "tip", &"live".into())
+    }
+
+    /// Returns the keys of each tip that a failed restore offers.
+    fn keys_of_tips(&self, etcdctl: &Etcdctl) -> Vec<String> {
+        let mut keys = eventually(WAIT_MAX, "the restore of each tip", || {
+            let error = self.restore_keys(etcdctl, &[]).err().filter(|it| it.contains("tips"));
+            let error = error.ok_or("there is one tip")?;
+            let flags = error.split([' ', '`']).filter(|word| word.starts_with("--number="));
+            flags.map(|flag| self.restore_keys(etcdctl, &[flag])).collect::<Result<Vec<_>, _>>()
+        });
+        keys.sort();
+        keys
     }
 
     /// Restores the newest backup, or the one that `flags` selects. Returns its keys, separated by
@@ -92,14 +106,29 @@ impl BackupTarget {
         Ok(Vec::from_iter(keys.split_whitespace()).join(" "))
     }
 
+    /// Follows the advice of `doctor` or of the log to retire the other tips, and then to release
+    /// them.
+    fn keep_only(&self, member: &mut Member, etcdctl: &Etcdctl, use_doctor: bool) {
+        for (finding, verb, logged) in [
+            ("backup-second-writer", "save", "has several tips"),
+            ("backup-retention", "prune", "a retired tip"),
+        ] {
+            let report = Report::wait_for(etcdctl, &[], &[finding]);
+            match use_doctor {
+                true => drop(report.follow(finding, verb)),
+                false => run_logged_command(member, etcdctl, logged),
+            }
+        }
+    }
+
     /// Checks that `doctor` reports no backup problem, that old backups expire, and that the newest
     /// backup has exactly these keys.
     fn check_healthy(&self, etcdctl: &Etcdctl, keys: &str) {
         let findings = ["!backup-refused", "!backup-second-writer", "!backup-retention"];
         Report::wait_for(etcdctl, &["--backup", &self.path], &findings);
         let earlier = self.numbers_where(etcdctl, "held", &serde_json::Value::Null);
-        let oldest = Path::new(&self.path).join(format!("backup-{:010}.json", earlier[0]));
-        harness::until("the oldest backup has expired", || !oldest.exists());
+        let has_expired = || manifest_path(&self.path, earlier[0]).is_none();
+        harness::until("the oldest backup has expired", has_expired);
         assert_eq!(eventually(WAIT_MAX, "a restore", || self.restore_keys(etcdctl, &[])), keys);
         let plain = self.numbers_where(etcdctl, "encryption", &serde_json::Value::Null);
         assert_eq!(plain.is_empty(), self.is_encrypted);
@@ -141,44 +170,26 @@ fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
         let report = Report::wait_for(&etcdctl, &[], &["backup-second-writer"]);
         report.check_mentions("backup-second-writer", &clone.members[0].peer_url);
         assert!(metric(&original, r#"etcdd_backup_blocked{reason="second_writer"}"#) > 0.0);
-        let held = target.held_numbers(&etcdctl);
-        harness::until("they take turns", || target.held_numbers(&etcdctl).len() > held.len() + 6);
-        assert!(target.held_numbers(&etcdctl).starts_with(&held));
-        let error = target.restore_keys(&etcdctl, &[]).unwrap_err();
-        let restore = |cluster: &Cluster| {
-            let line = error.lines().rfind(|it| it.ends_with(&cluster.members[0].peer_url));
-            let number = line.expect(&error).split([' ', ':']).nth(3).unwrap();
-            target.restore_keys(&etcdctl, &["--number", number]).unwrap()
-        };
-        assert_eq!(
-            [&original, &clone].map(restore),
-            ["first of-the-original", "first of-the-copy"]
-        );
+        let expected = ["first of-the-copy", "first of-the-original"];
+        let first = target.live_tips(&etcdctl).pop().unwrap();
+        harness::until("both have pruned", || target.live_tips(&etcdctl)[0] > first + 8);
+        assert_eq!(target.keys_of_tips(&etcdctl), expected);
         let listed = etcdctl.output(&["backup", "list", &target.path], "");
-        assert!(String::from_utf8_lossy(&listed.stderr).contains("two clusters save"));
+        assert!(String::from_utf8_lossy(&listed.stderr).contains("has several tips"));
 
         clone.members[0].kill();
-        if use_doctor {
-            report.follow("backup-second-writer", "save");
-        } else {
-            run_logged_command(&mut original.members[0], &etcdctl, "two clusters save");
-        }
+        target.keep_only(&mut original.members[0], &etcdctl, use_doctor);
         target.check_healthy(&etcdctl, "first of-the-original");
     }
 }
 
 #[test]
-fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
+fn the_manual_backup_of_a_copy_becomes_a_second_tip() {
     let [target, _] = BackupTarget::plain_and_encrypted();
     let (mut original, etcdctl) = target.start(1);
     let _clone = target.save_from_clone(&mut original);
-    original.members[0].add_flag("--backup-interval=1h".into());
     original.members[0].start();
-    harness::until("the original has saved", || !target.held_numbers(&etcdctl).is_empty());
-    let next = (target.held_numbers(&etcdctl).pop().unwrap() + 1).to_string();
-    let restore = || target.restore_keys(&etcdctl, &["--number", &next]);
-    assert_eq!(eventually(WAIT_MAX, "a restore", restore), "first");
-    assert!(target.restore_keys(&etcdctl, &[]).unwrap_err().contains("two clusters have saved"));
+    assert_eq!(target.keys_of_tips(&etcdctl), ["first", "first of-the-copy"]);
 }
 
 /// After the compaction, only the identity shows that the data does not continue the backup.
@@ -194,23 +205,17 @@ fn a_rolled_back_disk_keeps_the_manual_backup_with_its_lost_writes() {
     (0..5).for_each(|_| drop(etcdctl.run(&["put", "later", ""])));
     etcdctl.run(&["compact", "3"]);
     save();
-    let held = target.held_numbers(&etcdctl).pop().expect("there is a hold").to_string();
-    assert_eq!(target.restore_keys(&etcdctl, &["--number", &held]).unwrap(), "filler first");
+    assert_eq!(target.keys_of_tips(&etcdctl), ["filler first", "first later"]);
 }
 
 #[test]
 fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
-    for (has_moved, writes_of_copy, forced_starts, message) in [
-        (true, 0, 0, "two clusters have saved"),
-        (false, 0, 0, "backup 1 is ahead"),
-        (false, 0, 2, "backup 1 is ahead"),
-        (false, 3, 0, "revision 3) ends an earlier history"),
-        (false, 3, 1, "revision 3) ends an earlier history"),
-    ] {
+    for (has_moved, forced_starts) in [(true, 0), (false, 0), (false, 2)] {
         let [target, _] = BackupTarget::plain_and_encrypted();
         let mut original = Cluster::start(1);
         let old = original.path().join("old");
         let etcdctl = original.own_etcdctl().with_long_timeout();
+        wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
         etcdctl.run(&["put", "first", ""]);
         original.members[0].terminate();
         copy(&original.members[0].data_dir, &old);
@@ -221,11 +226,10 @@ fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
 
         let mut clone =
             if has_moved { Cluster::prepare(Server::under_test(), 1, &[]) } else { original };
-        let saved = target.directory.path().join("db").display().to_string();
         copy(&old, &clone.members[0].data_dir);
         clone.start_all();
         let etcdctl = clone.own_etcdctl().with_long_timeout();
-        (0..writes_of_copy).for_each(|_| drop(etcdctl.run(&["put", "of-the-copy", ""])));
+        (0..3).for_each(|_| drop(etcdctl.run(&["put", "of-the-copy", ""])));
         for _ in 0..forced_starts {
             force_new_cluster(&mut clone.members[0]);
             clone.members[0].remove_flags(FORCE);
@@ -233,57 +237,35 @@ fn a_restore_does_not_silently_choose_the_manual_backup_of_an_old_copy() {
             etcdctl.run(&["backup", "save", &target.path]);
         }
         etcdctl.run(&["backup", "save", &target.path]);
-        assert_eq!(target.held_numbers(&etcdctl).len(), forced_starts.max(1));
-        let restored = etcdctl.output(&["backup", "restore", &target.path, &saved], "");
-        assert!(String::from_utf8_lossy(&restored.stderr).contains(message), "{restored:?}");
-        assert_eq!(restored.status.success(), !has_moved);
-        // A hold remains if an operator removes its damaged backup.
-        File::create(Path::new(&target.path).join("backup-0000000009.hold")).unwrap();
+        assert_eq!(target.keys_of_tips(&etcdctl), ["first of-the-copy", "first second"]);
         let get = ["get", "second", "--snapshot", &target.path];
         let read = Command::new(&etcdctl.path).args(get).output().unwrap();
-        assert!(String::from_utf8_lossy(&read.stderr).contains(message), "{read:?}");
+        assert!(String::from_utf8_lossy(&read.stderr).contains("--number=1-"), "{read:?}");
     }
 }
 
 #[test]
-fn a_forced_cluster_can_save_after_a_copy_has_continued_its_chain() {
+fn a_forced_survivor_that_has_every_backup_continues_the_line() {
     let [target, _] = BackupTarget::plain_and_encrypted();
-    let mut original = Cluster::start(1);
-    let etcdctl = original.own_etcdctl().with_long_timeout();
-    etcdctl.run(&["put", "first", ""]);
-    etcdctl.run(&["backup", "save", &target.path]);
-    let clone = target.save_from_clone(&mut original);
-    assert!(
-        target.held_numbers(&clone.own_etcdctl()).is_empty(),
-        "the copy has continued the chain"
-    );
-
-    force_new_cluster(&mut original.members[0]);
-    // Only the first manifest has the cluster's address. A read error is no reason to refuse.
-    let first = Path::new(&target.path).join("backup-0000000001.json");
-    let manifest = fs::read_to_string(&first).unwrap();
-    fs::write(&first, r#"{"format": 999}"#).unwrap();
-    let error = etcdctl.try_run(&["backup", "save", &target.path]).unwrap_err();
-    assert!(error.contains("backup-0000000001.json"), "{error}");
-    fs::write(&first, manifest).unwrap();
-    etcdctl.run(&["backup", "save", &target.path]);
-    assert_eq!(target.held_numbers(&etcdctl), [1, 2]);
+    let (mut cluster, etcdctl) = target.start(1);
+    force_new_cluster(&mut cluster.members[0]);
+    put_and_wait_for_backup(&etcdctl, "second", &target.path);
+    target.check_healthy(&etcdctl, "first second");
 }
 
 #[test]
 fn backups_expire_although_manual_ones_are_saved_in_each_interval() {
     let [target, _] = BackupTarget::plain_and_encrypted();
     let (_cluster, etcdctl) = target.start(1);
-    let first = Path::new(&target.path).join("backup-0000000001.json");
-    eventually(WAIT_MAX, "the first backup to expire", || {
-        // One of two concurrent saves fails.
-        let saved = etcdctl.try_run(&["backup", "save", &target.path]);
-        if first.exists() { Err(format!("{saved:?}")) } else { Ok(()) }
+    harness::until("the first backup has expired", || {
+        etcdctl.run(&["backup", "save", &target.path]);
+        manifest_path(&target.path, 1).is_none()
     });
+    target.check_healthy(&etcdctl, "first");
 }
 
 #[test]
-fn a_forced_survivor_warns_that_the_backups_are_ahead() {
+fn a_forced_survivor_keeps_the_backups_with_the_writes_that_it_lacks() {
     for (target, use_doctor) in BackupTarget::plain_and_encrypted().iter().zip([false, true]) {
         let (mut cluster, _) = target.start(3);
         cluster.make_leader(0);
@@ -296,39 +278,34 @@ fn a_forced_survivor_warns_that_the_backups_are_ahead() {
         cluster.members.iter_mut().for_each(Member::kill);
         force_new_cluster(&mut cluster.members[2]);
 
-        let ahead = "is ahead, with writes that the newest lacks: at least 5";
-        let report = Report::wait_for(&last, &[], &["backup-retention"]);
-        report.check_mentions("backup-retention", ahead);
-        let number = target.held_numbers(&last).pop().unwrap().to_string();
-        assert_eq!(target.restore_keys(&last, &["--number", &number]).unwrap(), "first lost");
-        if use_doctor {
-            report.follow("backup-retention", "prune");
-        } else {
-            run_logged_command(&mut cluster.members[2], &last, ahead);
-        }
+        assert_eq!(target.keys_of_tips(&last), ["first", "first lost"]);
+        target.keep_only(&mut cluster.members[2], &last, use_doctor);
         target.check_healthy(&last, "first");
     }
 }
 
 #[test]
-fn a_target_rejects_a_wiped_cluster_until_an_operator_accepts_it() {
-    for use_doctor in [true, false] {
-        for target in BackupTarget::plain_and_encrypted() {
-            let (mut cluster, etcdctl) = target.start(1);
-            cluster.members[0].kill();
-            cluster.members[0].wipe();
-            cluster.members[0].start();
-            etcdctl.run(&["put", "second", ""]);
-            let report = Report::wait_for(&etcdctl, &[], &["backup-refused"]);
-            assert_eq!(target.restore_keys(&etcdctl, &[]).unwrap(), "first");
-            if use_doctor {
-                report.follow("backup-refused", "save");
-            } else {
-                run_logged_command(&mut cluster.members[0], &etcdctl, "refuses this cluster");
-            }
-            target.check_healthy(&etcdctl, "second");
-        }
-    }
+fn a_wiped_cluster_gets_backups_and_deletes_none_of_the_earlier_ones() {
+    let [target, _] = BackupTarget::plain_and_encrypted();
+    let (mut cluster, etcdctl) = target.start(1);
+    cluster.members[0].kill();
+    cluster.members[0].wipe();
+    cluster.members[0].start();
+    etcdctl.run(&["put", "second", ""]);
+    harness::until("both are saved", || target.keys_of_tips(&etcdctl) == ["first", "second"]);
+    target.keep_only(&mut cluster.members[0], &etcdctl, true);
+    target.check_healthy(&etcdctl, "second");
+}
+
+#[test]
+fn doctor_reports_a_target_that_refuses_unencrypted_backups() {
+    let [_, target] = BackupTarget::plain_and_encrypted();
+    let (mut cluster, etcdctl) = target.start(1);
+    cluster.members[0].remove_flags("--backup-encrypt-to");
+    cluster.members[0].remove_flags(RECIPIENT);
+    cluster.members[0].restart();
+    let report = Report::wait_for(&etcdctl, &[], &["backup-refused"]);
+    report.check_mentions("backup-refused", "has encrypted backups");
 }
 
 #[test]
@@ -339,47 +316,38 @@ fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
     let old = member.data_dir.with_extension("old");
     member.kill();
     copy(&member.data_dir, &old);
-    for key in ["lost", "lost again"] {
+    for (key, tips) in [("lost", 0), ("lost-again", 2)] {
         member.start();
-        put_and_wait_for_backup(&etcdctl, key, &target.path);
+        etcdctl.run(&["put", key, ""]);
+        let has_key = || match tips {
+            0 => target.restore_keys(&etcdctl, &[]).is_ok_and(|keys| keys.ends_with(key)),
+            _ => target.keys_of_tips(&etcdctl).iter().any(|keys| keys.ends_with(key)),
+        };
+        harness::until("the key is saved", has_key);
         member.kill();
         copy(&old, &member.data_dir);
     }
-    let earlier = target.held_numbers(&etcdctl).len();
     member.start();
-    harness::until("it has placed a second hold", || target.held_numbers(&etcdctl).len() > earlier);
+    harness::until("it has made a third tip", || target.live_tips(&etcdctl).len() == 3);
+    let [.., other, own] = target.live_tips(&etcdctl)[..] else { panic!("a tip is gone") };
+    harness::until("its first backup has expired", || manifest_path(&target.path, own).is_none());
+    assert_eq!(target.keys_of_tips(&etcdctl), ["first", "first lost", "first lost-again"]);
 
-    Report::wait_for(&etcdctl, &[], &["backup-retention", "!backup-second-writer"]);
-    let held = target.held_numbers(&etcdctl);
-    let own = Path::new(&target.path).join(format!("backup-{:010}.json", held[held.len() - 1] + 1));
-    harness::until("its first backup has expired", || !own.exists());
-    assert_eq!(target.held_numbers(&etcdctl), held);
-    assert_eq!(eventually(WAIT_MAX, "a restore", || target.restore_keys(&etcdctl, &[])), "first");
-
-    // A damaged or unreadable manifest of a held backup blocks neither backups nor restores.
-    let last_held = own.with_file_name(format!("backup-{:010}.json", held[held.len() - 1]));
-    fs::write(&last_held, "{").unwrap();
-    let damaged = format!("the manifest of backup {} is damaged", held[held.len() - 1]);
-    eventually(WAIT_MAX, "the warning", || {
-        let mut get = Command::new(&etcdctl.path);
-        let output = get.args(["get", "first", "--snapshot", &target.path]).output().unwrap();
-        let is_named = String::from_utf8_lossy(&output.stderr).contains(&damaged);
-        if is_named && output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-    });
-    fs::remove_file(&last_held).unwrap();
-    fs::create_dir(&last_held).unwrap();
+    // The damaged manifest of another tip blocks neither backups nor restores.
+    fs::write(manifest_path(&target.path, other).unwrap(), "{").unwrap();
+    etcdctl.run(&["backup", "save", &target.path, "--new-cluster"]);
     etcdctl.run(&["put", "last", ""]);
     let is_saved = || target.restore_keys(&etcdctl, &[]).is_ok_and(|keys| keys == "first last");
     harness::until("the key is saved", is_saved);
     let report = Report::wait_for(&etcdctl, &[], &["backup-retention"]);
-    report.check_mentions("backup-retention", "an earlier writer is unknown");
+    report.check_mentions("backup-retention", "not a valid manifest");
 }
 
 #[test]
 fn doctor_reports_backups_that_cannot_be_deleted() {
     let [target, _] = BackupTarget::plain_and_encrypted();
-    // Retention first tries to delete this name, and even root cannot unlink a directory.
-    let obstacle = Path::new(&target.path).join("backup-0000000000.hold");
+    // This name counts as the data of an interrupted save, and even root cannot unlink a directory.
+    let obstacle = Path::new(&target.path).join("backup-0000000001-00000000.snapshot");
     fs::create_dir(&obstacle).unwrap();
     let (_cluster, etcdctl) = target.start(1);
     let report = Report::wait_for(&etcdctl, &[], &["backup-retention"]);
@@ -482,13 +450,9 @@ fn a_repair_starts_a_new_chain_and_marks_the_members_backups_as_suspect() {
     let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
     assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
     let error = target.restore_keys(&etcdctl, &["--rev=2"]).unwrap_err();
-    assert!(
-        error.contains("later found corrupt") && error.contains("--number=1 --rev=2"),
-        "{error}"
-    );
+    assert!(error.contains("later found corrupt") && error.contains("--rev=2 "), "{error}");
 
-    // The backup stays marked as suspect without a hold, and after another cluster has saved the
-    // newest backup.
+    // The backup stays marked as suspect after another cluster has saved the newest backup.
     let other = Cluster::start(1);
     other.own_etcdctl().with_long_timeout().run(&[&save[..], &["--new-cluster"]].concat());
     assert_eq!(target.numbers_where(&etcdctl, "suspect", &true.into()), [1]);

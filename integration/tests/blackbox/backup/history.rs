@@ -29,15 +29,18 @@ fn a_wiped_and_compacted_member_does_not_displace_its_backup() {
     fixture.lose_data();
     fixture.fill("bad", 30);
     fixture.compact();
-    fixture.check_fails("save --keep=1", "pass --new-cluster");
-    assert_eq!(fixture.file_names("backups").len(), 2);
-    assert_eq!(fixture.backup("save --keep=1 --new-cluster")[0]["kind"], "new_history");
-    assert_eq!(fixture.numbers(), [2]);
+    assert_eq!(fixture.backup("save --keep=1")[0]["kind"], "new_history");
+    fixture.check_fails("restore out", "has several tips");
+    fixture.backup("save --keep=1 --new-cluster");
+    assert_eq!(fixture.backup("restore out")[0]["number"], 3);
+    assert_eq!(fixture.numbers(), [1, 2, 3]);
+    fixture.backup("prune --keep=1 --new-cluster");
+    assert_eq!(fixture.numbers(), [2, 3]);
 
     fixture.run("put bad0 changed; del bad1");
     fixture.compact();
     assert_eq!(fixture.backup("save --keep=1")[0]["kind"], "compacted");
-    assert_eq!(fixture.numbers(), [3]);
+    assert_eq!(fixture.numbers(), [4]);
 }
 
 #[test]
@@ -46,17 +49,17 @@ fn an_etcd_that_has_lost_data_does_not_displace_its_backups_after_a_compaction()
     fixture.run("put good 1; put good 2");
     fixture.save("first");
     fixture.lose_data();
-    fixture.check_fails("save --keep=1", "pass --new-cluster");
+    fixture.save("new_history");
     fixture.fill("bad", 10);
     fixture.compact();
     let output = fixture.command("save --keep=1").output().expect("etcdctl runs");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && stderr.contains("--new-cluster"), "{stderr}");
-    assert_eq!(fixture.numbers(), [1, 2]);
-    fixture.backup("save --full --keep=1");
     assert_eq!(fixture.numbers(), [1, 3]);
+    fixture.backup("save --full --keep=1 --new-cluster");
+    assert_eq!(fixture.numbers(), [1, 4]);
     fixture.backup("prune --keep=1 --new-cluster");
-    assert_eq!((fixture.numbers(), fixture.file_names("backups").len()), (vec![3.into()], 2));
+    assert_eq!((fixture.numbers(), fixture.file_names("backups").len()), (vec![4.into()], 4));
 }
 
 #[test]
@@ -69,7 +72,7 @@ fn encrypted_backups_of_etcd_are_pruned_across_compactions() {
     }
     assert_eq!(
         (fixture.numbers(), fixture.file_names("backups").len()),
-        (vec![3.into(), 4.into()], 4)
+        (vec![3.into(), 4.into()], 7)
     );
     fixture.backup(&format!("save --encrypt-to={}", crate::autopilot::RECIPIENT));
     assert_eq!(fixture.backup("list")[2]["kind"], "changes", "an idle member needs no full backup");
@@ -103,13 +106,14 @@ fn a_time_that_no_backup_covers_fails_with_the_command_for_the_nearest_point() {
     for fixture in [BackupFixture::start(), BackupFixture::with_etcd(Tools::installed().etcd_3_7())]
     {
         fixture.run("put k saved");
-        fixture.save("first");
+        let name = fixture.save("first")["name"].clone();
         fixture.run("put k unsaved");
         let restore = format!("restore out --time={}", jiff::Timestamp::now());
         let error = fixture.try_backup(&restore).unwrap_err();
         assert!(error.contains("is after the last backup"), "{error}");
         let command = crate::doctor::commands_in(&error).next().expect("it has a command");
-        assert_eq!(command, "etcdctl backup restore backups out --number=1");
+        let name = name.as_str().expect("a backup has a name");
+        assert_eq!(command, format!("etcdctl backup restore backups out --number={name}"));
     }
 }
 
@@ -138,7 +142,7 @@ fn a_time_restores_the_users_and_leases_from_before_an_incident() {
     let time = crate::inspect::recorded_time(&fixture.ctl);
     harness::until("the second has ended", || crate::inspect::recorded_time(&fixture.ctl) > time);
     fixture.run(&format!("user delete app; user add intruder:word; lease revoke {lease:x}"));
-    fixture.save("auth_changed");
+    fixture.save("changes");
 
     assert_eq!(fixture.backup(&format!("restore restored --time={time}"))[0]["unknown_leases"], 0);
     fixture.restart_with_peer_url("restored", "http://127.0.0.1:1");
@@ -168,7 +172,7 @@ fn a_key_missing_from_both_does_not_prove_that_a_cluster_continues_its_backup() 
     fixture.lose_data();
     fixture.fill("bad", 10);
     fixture.run("compaction --physical 2");
-    fixture.check_fails("save", "pass --new-cluster");
+    fixture.save("new_history");
 }
 
 #[test]
@@ -211,8 +215,10 @@ fn backups_of_an_earlier_release_are_restored_and_continued() {
     // The extra deletes advance the Raft index to that of the saved cluster.
     fixture.run(&format!("put d 1{}", "; del absent".repeat(32)));
     let saved = fixture.backup("save --full-every=1000000h").remove(0);
-    assert_eq!((&saved["number"], &saved["kind"]), (&4.into(), &"changes".into()));
+    assert_eq!((&saved["number"], &saved["kind"]), (&4.into(), &"due".into()));
     fixture.verify("");
+    fixture.backup("prune --keep=1");
+    assert_eq!((fixture.numbers(), fixture.file_names("backups").len()), (vec![4.into()], 4));
 }
 
 #[test]

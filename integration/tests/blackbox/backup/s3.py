@@ -98,16 +98,26 @@ def digest(data):
     return hashlib.sha256(data).hexdigest()
 
 
+def keys_with_prefix(bucket, query):
+    """Returns the sorted names of a listing. The name of a group of objects ends with a slash."""
+    prefix, delimiter = query.get("prefix", ""), query.get("delimiter")
+    files = (file for file in (bucket / os.path.dirname(prefix)).rglob("*") if file.is_file())
+    keys = (str(file.relative_to(bucket)) for file in files)
+    rests = (key.removeprefix(prefix) for key in keys if key.startswith(prefix))
+    return sorted({prefix + ("".join(it.partition(delimiter)[:2]) if delimiter else it) for it in rests})
+
+
 def listing(bucket, query):
     def entry(key):
+        if key.endswith("/"):
+            return element("CommonPrefixes", element("Prefix", escape(key)))
         status = (bucket / key).stat()
         time = datetime.fromtimestamp(status.st_mtime, timezone.utc).isoformat()
         return element("Contents", elements(Key=escape(key), Size=status.st_size, LastModified=time))
 
-    prefix, after = query.get("prefix", ""), query.get("continuation-token", "")
-    keys = sorted(str(file.relative_to(bucket)) for file in bucket.glob(prefix + "*"))
-    keys = [key for key in keys if key > after]
-    page = "".join(map(entry, keys[:NAMES_PER_PAGE]))
+    keys = [key for key in keys_with_prefix(bucket, query) if key > query.get("continuation-token", "")]
+    # All objects precede the groups.
+    page = "".join(map(entry, sorted(keys[:NAMES_PER_PAGE], key=lambda key: key.endswith("/"))))
     if len(keys) > NAMES_PER_PAGE:
         page += element("IsTruncated", "true")
         page += element("NextContinuationToken", escape(keys[NAMES_PER_PAGE - 1]))
@@ -159,14 +169,16 @@ def azure_blocks(file, query, body):
     return 201, ""
 
 
-def azure_listing(container, prefix):
-    def entry(file):
-        time, size = formatdate(usegmt=True), file.stat().st_size
+def azure_listing(container, query):
+    def entry(key):
+        if key.endswith("/"):
+            return element("BlobPrefix", element("Name", escape(key)))
+        time, size = formatdate(usegmt=True), (container / key).stat().st_size
         details = {"Last-Modified": time, "Content-Length": size, "Content-Type": "x"}
-        name = escape(str(file.relative_to(container)))
-        return element("Blob", elements(Name=name, Properties=elements(**details)))
+        return element("Blob", elements(Name=escape(key), Properties=elements(**details)))
 
-    blobs = "".join(map(entry, container.glob(prefix + "*")))
+    # Azure mixes blobs and groups in the order of their names.
+    blobs = "".join(map(entry, keys_with_prefix(container, query)))
     return 200, element("EnumerationResults", element("Blobs", blobs))
 
 
@@ -270,7 +282,7 @@ class Requests(BaseHTTPRequestHandler):
         if "list-type" in query:
             return listing(file, query)
         if query.get("comp") == "list":
-            return azure_listing(file, query["prefix"])
+            return azure_listing(file, query)
         if query.get("comp") == "batch":
             if "unbatched" in modes:
                 return error(404, "NotFound")

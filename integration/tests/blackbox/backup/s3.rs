@@ -1,8 +1,6 @@
 //! Tests backups in object stores. Most tests use the mock server `s3.py`, which injects faults on
 //! request. Two use servers that others have written: SeaweedFS and MinIO.
 
-use std::time::{Duration, SystemTime};
-
 use harness::installed;
 use integration::{Machine, free_address};
 use tls::authority::{Authority, Subject};
@@ -11,6 +9,10 @@ use super::*;
 
 /// Contains characters that URLs and XML must escape.
 const LOCATION: &str = "bucket/a b+&ü/c";
+
+/// The number of objects in a target with one backup: its data, its manifest, and the markers of
+/// its chain and of the format.
+const ONE_BACKUP: usize = 4;
 
 /// The credentials that all S3 servers accept. `s3.py` has a copy.
 const ACCESS_KEY: &str = "key-id";
@@ -87,18 +89,10 @@ fn save_and_prune(fixture: &BackupFixture) {
 /// Starts `backup save`, and returns its process once the mock server has stalled the upload of the
 /// manifest.
 fn start_stalled_save(fixture: &BackupFixture, server: &mut Process) -> Process {
-    instruct(server, "hold PUT .*json");
+    instruct(server, "hold PUT .*chain.*json");
     let save = Process::spawn(&mut fixture.command("save"), None);
     server.wait_for_line("applying hold", WAIT_MAX).expect("the data is stored");
     save
-}
-
-/// Makes all objects this many minutes old.
-fn age_objects(fixture: &BackupFixture, minutes: u64) {
-    for name in fixture.file_names(LOCATION) {
-        let file = fs::File::open(fixture.path(&format!("{LOCATION}/{name}"))).expect("opened");
-        file.set_modified(SystemTime::now() - Duration::from_secs(60 * minutes)).expect("set");
-    }
 }
 
 /// Sends an instruction to the mock server, and waits until the server has accepted it.
@@ -143,9 +137,9 @@ fn large_backups_are_saved_verified_and_pruned_with_object_lock() {
     instruct(&mut server, "lose partNumber=2");
     instruct(&mut server, "InternalError POST .*uploadId");
     instruct(&mut server, "lose POST .*uploadId");
-    instruct(&mut server, "lose PUT .*json");
+    instruct(&mut server, "lose PUT .*chain.*json");
     save_and_prune(&fixture);
-    assert_eq!(fixture.file_names(LOCATION).len(), 2);
+    assert_eq!(fixture.file_names(LOCATION).len(), ONE_BACKUP);
     // A copy of the objects is a valid backup directory.
     fixture.target = fixture.path(LOCATION);
     assert_eq!(fixture.numbers(), [3]);
@@ -187,42 +181,44 @@ fn an_object_that_ends_before_a_range_is_reported_as_damaged() {
 }
 
 #[test]
-fn of_two_concurrent_backups_only_one_is_stored() {
-    let mut fixture = BackupFixture::start();
-    let mut server = start_mock_store(&mut fixture);
-    let mut slow = start_stalled_save(&fixture, &mut server);
-    // A process that is killed at this point leaves the same objects.
-    assert_eq!((fixture.file_names(LOCATION).len(), fixture.numbers().len()), (2, 0));
-    fixture.run("put k v");
-    let stored = fixture.save("first");
-    instruct(&mut server, "release");
-    slow.wait_for_line("PreconditionFailed", WAIT_MAX).expect("the slow backup fails");
-    assert!(!slow.wait(WAIT_MAX).expect("it exits").success());
-    assert_eq!(fixture.backup("list"), [stored]);
-    assert_eq!(fixture.file_names(LOCATION).len(), 2);
-}
-
-#[test]
-fn concurrent_backups_are_safe_without_conditional_writes() {
+fn concurrent_backups_with_one_number_need_no_conditional_writes() {
     let mut fixture = BackupFixture::start();
     let mut server = start_mock_store(&mut fixture);
     instruct(&mut server, "mode ignoring");
     let mut slow = start_stalled_save(&fixture, &mut server);
-    age_objects(&fixture, 1);
-    fixture.check_fails("save", "another process is saving");
+    fixture.run("put k v");
+    let newer = fixture.save("first");
     instruct(&mut server, "release");
     assert!(slow.wait(WAIT_MAX).expect("it exits").success());
-    assert_eq!(fixture.file_names(LOCATION).len(), 2);
-    fixture.verify("");
+    assert_eq!(fixture.numbers(), [1, 1]);
+    assert_eq!(fixture.backup("verify")[0]["revision"], newer["revision"]);
+    fixture.check_fails("verify --number=1", "several backups with number 1");
+    fixture.verify(&format!("--number={}", newer["name"].as_str().expect("it has a name")));
+}
 
-    // The objects of a killed process expire.
-    for extension in ["changes", "claim"] {
-        let name = format!("{LOCATION}/backup-0000000002-00000000.{extension}");
-        fs::write(fixture.path(&name), "").expect("written");
-    }
-    age_objects(&fixture, 21);
+#[test]
+fn a_save_whose_chain_is_pruned_meanwhile_saves_again() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    fixture.save("first");
+    let mut slow = start_stalled_save(&fixture, &mut server);
+    assert_eq!(fixture.backup("save --full --keep=1")[1]["deleted"], 1);
+    instruct(&mut server, "release");
+    slow.wait_for_line("\"number\":3", WAIT_MAX).expect("it saves again");
+    assert!(slow.wait(WAIT_MAX).expect("it exits").success());
+    assert_eq!(fixture.numbers(), [2, 3]);
+    fixture.verify("");
+}
+
+#[test]
+fn a_save_lists_only_its_own_chain() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    fixture.save("first");
+    fixture.backup("save --full");
+    instruct(&mut server, "AccessDenied prefix=[^&]*backup-0000000001");
     fixture.save("changes");
-    assert_eq!(fixture.file_names(LOCATION).len(), 4);
+    fixture.check_fails("list", "AccessDenied");
 }
 
 #[test]
@@ -230,19 +226,12 @@ fn a_store_that_rejects_conditional_writes_gets_backups_and_no_orphans() {
     let mut fixture = BackupFixture::start();
     let mut server = start_mock_store(&mut fixture);
     instruct(&mut server, "mode rejecting");
+    fixture.save("first");
     instruct(&mut server, "AccessDenied PUT .*json");
     fixture.check_fails("save", "AccessDenied");
-    assert_eq!(fixture.file_names(LOCATION), [""; 0]);
-    fixture.save("first");
-    assert_eq!(fixture.file_names(LOCATION).len(), 2);
-
-    // With credentials that may not delete, the claim (an object that marks a save in progress)
-    // stays until retention removes it.
-    instruct(&mut server, "AccessDenied DELETE");
+    assert_eq!(fixture.file_names(LOCATION).len(), ONE_BACKUP);
     fixture.save("changes");
-    assert_eq!(fixture.file_names(LOCATION).len(), 5);
-    fixture.backup("save --full --keep=1");
-    assert_eq!(fixture.file_names(LOCATION).len(), 2);
+    fixture.verify("");
 }
 
 #[test]
@@ -255,79 +244,31 @@ fn credentials_that_may_not_delete_fail_before_the_chain_is_downloaded() {
     instruct(&mut server, "AccessDenied GET [^?]*snapshot");
     fixture.check_fails("prune --keep=1", "could not remove");
     fixture.check_fails("prune --keep=1", "nothing is deleted");
-    assert_eq!(fixture.file_names(LOCATION).len(), 4);
+    assert_eq!(fixture.numbers(), [1, 2]);
 }
 
 #[test]
-fn a_member_skips_backup_numbers_if_a_clone_overtakes_its_upload() {
-    let mut original = BackupFixture::start();
-    let mut copy = BackupFixture::start();
-    crate::timelines::wait_for_timeline(&mut original.cluster);
-    let mut server = start_mock_store(&mut original);
-    copy.target = original.target.clone();
-    copy.env = original.env.clone();
-    let member = &mut original.cluster.members[0];
-    let other = &mut copy.cluster.members[0];
-    member.terminate();
-    other.kill();
-    crate::stale_logs::copy(&member.data_dir, &other.data_dir);
-    other.start();
-    copy.run("put k copy");
-    copy.save("first");
-
-    let variables = original.env.iter().map(|(name, value)| format!("{name}={value}"));
+fn a_compaction_during_the_upload_of_a_full_backup_starts_no_chain() {
+    let mut fixture = BackupFixture::start();
+    let mut server = start_mock_store(&mut fixture);
+    let variables = fixture.env.iter().map(|(name, value)| format!("{name}={value}"));
     let command = Vec::from_iter(["env".to_owned()].into_iter().chain(variables));
+    let member = &mut fixture.cluster.members[0];
     member.set_launcher(&Vec::from_iter(command.iter().map(String::as_str)));
-    member.add_flag(format!("--backup-target={}", original.target));
+    member.add_flag(format!("--backup-target={}", fixture.target));
     member.add_flag("--backup-interval=1s".to_owned());
     instruct(&mut server, "hold PUT .*snapshot");
-    member.start();
+    member.restart();
     server.wait_for_line("applying hold", WAIT_MAX).expect("the upload has begun");
-    copy.save("changes");
+    // These changes exceed what the member keeps in memory.
+    make_snapshot_multipart(&fixture);
+    fixture.run("del large; put k v");
+    fixture.compact();
     instruct(&mut server, "release");
-    member.wait_for_log(&["saved a backup", "\"number\":1003"]);
-}
-
-#[test]
-fn a_claim_that_cannot_be_deleted_blocks_no_retry() {
-    let mut fixture = BackupFixture::start();
-    let mut server = start_mock_store(&mut fixture);
-    instruct(&mut server, "mode ignoring");
-    instruct(&mut server, "AccessDenied PUT .*json");
-    instruct(&mut server, "AccessDenied DELETE .*claim");
-    fixture.check_fails("save", "AccessDenied");
-    assert_eq!(fixture.file_names(LOCATION).len(), 1);
-    fixture.save("first");
-}
-
-#[test]
-fn a_new_cluster_saves_although_it_may_not_delete_a_hold() {
-    let mut fixture = BackupFixture::start();
-    let mut server = start_mock_store(&mut fixture);
-    fixture.save("first");
-    let hold = fixture.path(&format!("{LOCATION}/backup-0000000002.hold"));
-    fs::write(&hold, "").unwrap();
-    instruct(&mut server, "AccessDenied DELETE .*hold");
-    let saved = fixture.command("save --new-cluster").output().unwrap();
-    assert!(saved.status.success() && fs::exists(hold).unwrap(), "{saved:?}");
-    assert!(String::from_utf8_lossy(&saved.stderr).contains("the holds remain"), "{saved:?}");
-}
-
-#[test]
-fn the_machine_that_has_reserved_a_restore_continues_the_backups() {
-    let mut fixture = BackupFixture::start();
-    crate::timelines::wait_for_timeline(&mut fixture.cluster);
-    let _server = start_mock_store(&mut fixture);
-    let saved = fixture.save("first");
-    fixture.backup("restore restored");
-    let mut moved = BackupFixture::start();
-    moved.target = format!("s3://{LOCATION}");
-    moved.env = fixture.env.clone();
-    moved.restart_from(&fixture.path("restored"));
-    moved.check_fails("save", "--new-cluster");
-    let name = format!("{LOCATION}/restore-1-{:.12}", saved["sha256"].as_str().unwrap());
-    fs::write(fixture.path(&name), &moved.cluster.members[0].peer_url).unwrap();
-    moved.save("new_history");
+    let saved = fixture.cluster.members[0].wait_for_log(&["saved a backup", "\"number\":2"]);
+    assert!(saved.contains("\"changes\""), "{saved}");
+    fixture.verify("--number=2");
+    assert_eq!(fixture.backup("verify --rev=3")[0]["keys"], 1);
 }
 
 #[test]
@@ -340,7 +281,7 @@ fn transient_errors_are_retried() {
         instruct(&mut server, &format!("SlowDown list-type|attempt {attempt}"));
     }
     fixture.save("first");
-    assert_eq!(fixture.file_names(LOCATION).len(), 2);
+    assert_eq!(fixture.file_names(LOCATION).len(), ONE_BACKUP);
 }
 
 #[test]
@@ -379,7 +320,7 @@ fn requests_go_through_the_proxy_to_a_virtual_host() {
     fs::create_dir(fixture.path("127")).expect("created");
     fixture.target = "s3://127/prefix".into();
     fixture.backup("save --s3-virtual-host");
-    assert_eq!(fixture.file_names("127/prefix").len(), 2);
+    assert_eq!(fixture.file_names("127/prefix").len(), ONE_BACKUP);
     assert!(!server.lines().iter().any(|line| line.contains("tunnel")));
 
     fixture.env.push(("NO_PROXY", String::new()));
@@ -400,7 +341,7 @@ fn backups_work_with_google_and_azure_storage() {
         fixture.env.push(("AZURE_STORAGE_ACCOUNT_KEY", key.into()));
         make_snapshot_multipart(&fixture);
         save_and_prune(&fixture);
-        assert_eq!(fixture.file_names(&format!("bucket/{prefix}")).len(), 2);
+        assert_eq!(fixture.file_names(&format!("bucket/{prefix}")).len(), ONE_BACKUP);
     }
     fixture.env.push(("AZURE_STORAGE_ACCOUNT_KEY", "d3Jvbmc=".into()));
     fixture.check_fails("list", "AuthenticationFailed");
@@ -441,7 +382,7 @@ fn a_transient_error_inside_an_azure_batch_is_retried() {
     instruct(&mut server, "busy comp=batch");
     fixture.backup("prune --keep=1");
     server.wait_for_line("applying busy", WAIT_MAX).expect("the batch has failed once");
-    assert_eq!(fixture.file_names("bucket/az").len(), 2);
+    assert_eq!(fixture.file_names("bucket/az").len(), ONE_BACKUP);
 }
 
 #[test]
@@ -521,12 +462,9 @@ fn check_real_server(mut fixture: BackupFixture, url: &str) {
     make_snapshot_multipart(&fixture);
     save_and_prune(&fixture);
     let mut saves = [(); 3].map(|()| Process::spawn(&mut fixture.command("save --full"), None));
-    let statuses = saves.each_mut().map(|save| save.wait(WAIT_MAX).expect("it exits"));
-    assert_eq!(
-        fixture.numbers().len(),
-        1 + statuses.iter().filter(|status| status.success()).count()
-    );
-    fixture.verify("--number=4");
+    assert!(saves.iter_mut().all(|save| save.wait(WAIT_MAX).expect("it exits").success()));
+    assert_eq!(fixture.numbers().len(), 4);
+    fixture.verify("");
     fixture.env.push(("AWS_SECRET_ACCESS_KEY", "wrong".into()));
     fixture.check_fails("list", "SignatureDoesNotMatch");
 }

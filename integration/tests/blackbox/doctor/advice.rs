@@ -88,8 +88,7 @@ fn a_backup_without_its_file_or_from_another_cluster_counts_as_missing() {
         let old = [flag.as_str(), "--threshold=backup-age=1ms"];
         Report::wait_for(&etcdctl, &old, &["backup-old"]).follow("backup-old", "save");
         Report::wait_for(&other.own_etcdctl(), &[&flag], &["backup-missing"]);
-        let files =
-            fs::read_dir(&target).expect("it exists").map(|file| file.expect("it is read").path());
+        let files = crate::backup::files_below(&target).into_iter();
         for file in files.filter(|file| file.extension().is_some_and(|end| end != "json")) {
             fs::remove_file(file).expect("it can be removed");
         }

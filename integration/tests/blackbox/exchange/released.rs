@@ -93,7 +93,7 @@ fn finishing_an_upgrade_corrects_the_hash_and_continues_backups() {
     etcdctl.run(&["backup", "verify", target]);
     etcdctl.run(&["put", "later", ""]);
     etcdctl.run(&["backup", "save", target]);
-    assert!(etcdctl.run(&["backup", "list", target]).contains("changes"));
+    assert!(etcdctl.run(&["backup", "list", target]).contains("the format has changed"));
 }
 
 #[test]
@@ -126,12 +126,19 @@ fn the_backups_and_the_ledger_of_release_0_1_5_are_continued() {
     let target = cluster.path().join("backups");
     let target = target.to_str().expect("the path is text");
     check_hash(&etcdctl, 4, 3_697_443_389);
-    // The fixture ages, so a full backup must not be due for a century.
-    let saved = etcdctl.run(&["backup", "save", target, "--full-every=36500d"]);
-    assert!(saved.starts_with("Saved backup 3:") && saved.contains("changes"), "{saved}");
-    for number in ["--number=2", "--number=3"] {
+    let save = || etcdctl.run(&["backup", "save", target]);
+    assert!(save().ends_with("full (the upgrade is not finished)\n"));
+    let flat = fs::read_to_string(format!("{target}/backup-0000000003.json")).expect("it is flat");
+    assert!(flat.starts_with(r#"{"format":4,"#), "{flat}");
+    etcdctl.run(&["upgrade", "finish"]);
+    assert!(save().ends_with("full (the format has changed)\n"));
+    assert!(save().ends_with("changes\n"));
+    for number in ["--number=2", "--number=3", "--number=4"] {
         etcdctl.run(&["backup", "verify", target, number]);
     }
+    assert!(etcdctl.run(&["backup", "verify", target]).starts_with("Verified backup 5:"));
+    assert_eq!(etcdctl.run(&["backup", "prune", target, "--keep=1"]), "Deleted backups: 3\n");
+    assert_eq!(fs::read_dir(target).expect("it is listed").count(), 2);
 }
 
 #[test]

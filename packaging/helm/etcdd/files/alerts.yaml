@@ -47,7 +47,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: The backup target has a second writer, refuses this cluster, or is not pruned.
+          summary: The backup target has a second tip, refuses this cluster, or is not pruned.
           description: "`etcdctl doctor` shows the cause, and the command that ends it."
 
       - alert: etcddSplitBrain

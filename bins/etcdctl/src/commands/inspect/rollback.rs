@@ -58,7 +58,7 @@ static FLAGS: [Flag; 20] = [
     Flag::new("include-leased", FlagType::Bool, "also change keys that have or had a lease"),
     Flag::new("max-txn-ops", FlagType::Int, "maximum number of keys in a transaction")
         .default("128"),
-    Flag::new("number", FlagType::Int, "use the backups only up to this number"),
+    Flag::new("number", FlagType::String, "use only this backup and its ancestors"),
     Flag::new(
         "other-history",
         FlagType::Bool,

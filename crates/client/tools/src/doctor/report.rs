@@ -166,9 +166,9 @@ checks! {
     SplitBrain "split-brain",
     /// A file of the newest backup chain was missing or damaged.
     BackupBroken "backup-broken",
-    /// The backup target contains another cluster's backups, and rejects backups from this cluster.
+    /// New backups would be unencrypted in an encrypted target, or encrypted to a leaked key.
     BackupRefused "backup-refused",
-    /// Two clusters save to one backup target.
+    /// The backup target has several live tips.
     BackupSecondWriter "backup-second-writer",
     /// Expired backups are not deleted.
     BackupRetention "backup-retention",

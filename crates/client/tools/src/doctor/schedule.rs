@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::BackupProblemKind;
+use recovery::BackupProblemKind;
 
 use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use super::metrics::ScrapedMetrics;

@@ -7,7 +7,17 @@ use units::injected_bug;
 
 use super::{BackupNode, BackupTree};
 use crate::ledger::BackupLedger;
-use crate::succession::Continuity;
+
+/// The result of comparing a cluster's data with a backup.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Continuity {
+    /// The cluster's history includes the backup's state.
+    Continues,
+    /// The cluster's history does not include the backup's state.
+    Differs,
+    /// The comparison is inconclusive.
+    Unknown,
+}
 
 /// The place of a new backup, as far as it is known before its identity is committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +67,7 @@ impl BackupTree {
         Ancestry {
             number: highest_number + 1,
             may_be_incremental: parent.is_some_and(may_extend),
-            is_parent_committed: parent.is_some_and(|parent| committed.contains(&parent.id)),
+            is_parent_committed: parent.is_some_and(|it| !comparisons.contains_key(&it.id)),
             parent: parent.cloned(),
             own_tips: self.tips().into_iter().filter(is_ancestor).map(|tip| tip.id).collect(),
         }

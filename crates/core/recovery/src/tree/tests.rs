@@ -5,7 +5,6 @@ use core::time::Duration;
 use super::*;
 use crate::ledger::BackupLedger;
 use crate::retention::ChainAge;
-use crate::succession::Continuity;
 
 /// Builds a tree from each backup's identity, chain and parents. The identity also serves as its
 /// number and its Raft index.

@@ -177,7 +177,9 @@ impl ApplyContext<'_> {
                 self.set_registry(encoded_registry)
             }
             CommandOp::RecordBackup(identity) if self.level >= Level::BACKUPS => {
-                backups::change(self.batch.tables_mut(), |ledger| ledger.add_identity(identity))?;
+                let target_bits = self.level.backup_target_bits();
+                let tables = self.batch.tables_mut();
+                backups::change(tables, |ledger| ledger.add_identity(identity, target_bits))?;
                 Ok(Outcome::Done)
             }
             // `check_and_execute` handles `ChangeLimits` and `V2` itself, so they do not get here.

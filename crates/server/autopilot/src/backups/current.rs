@@ -4,23 +4,21 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::Manifest;
+use backup::{Catalog, Manifest};
 use config::BackupConfig;
 use metrics::Page;
 use parking_lot::Mutex;
-use recovery::TimelineRelation;
-use recovery::succession::{BackupAttempt, BackupDecision, BackupProblemKind, Continuity};
+use recovery::BackupProblemKind;
 use services::Services;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::ownership::{has_cluster_id, provenance};
 use super::problems;
 use super::schedule::BackupScheduler;
 use super::scratch::remove_scratch;
-use super::target::{open, overview, run_on_thread};
+use super::target::{last_saved, open, own_newest, run_on_thread};
 use crate::pilot::Pilot;
 
 /// The member's backup schedule, if a backup target is currently configured. Clones share the
@@ -84,36 +82,19 @@ impl CurrentSchedule {
 
 /// Checks that this member could save its next backup with the settings in `config`.
 ///
-/// Fails if the target has the backups of another cluster or timeline, if the new settings would
-/// add unencrypted backups to encrypted ones, or if the target is not writable.
+/// Fails if the new settings would add unencrypted backups to encrypted ones, or if the target is
+/// not writable.
 pub(crate) async fn check_new_target(
     pilot: &Pilot,
     config: BackupConfig,
 ) -> Result<(), BackupTaskError> {
     let time_limit = pilot.config.request_timeout();
-    let pilot = pilot.clone();
     let check = run_on_thread(async move || {
-        let overview = overview(&config).await?;
-        let provenance_of_cluster = provenance(&pilot);
-        let placement = overview.placement(&open(&config)?, &provenance_of_cluster).await?;
-        let would_be_refused = |backup: &Manifest| {
-            let relation = provenance_of_cluster.timeline.compare(backup.timeline());
-            let is_other_cluster =
-                relation == TimelineRelation::Unknown && !has_cluster_id(&pilot, backup);
-            let continuity =
-                if is_other_cluster { Continuity::Differs } else { Continuity::Unknown };
-            let attempt =
-                BackupAttempt { relation, is_foreign: false, placement, data: continuity };
-            matches!(attempt.decide(), BackupDecision::Refuse(_))
-        };
-        let make_error: fn(String) -> BackupTaskError = match overview.newest() {
-            Some(backup) if would_be_refused(backup) => BackupTaskError::ForeignBackups,
-            Some(backup) if !backup.recipients().is_empty() && config.recipients.is_empty() => {
-                BackupTaskError::EncryptedBackups
-            }
-            _ => return Ok(open(&config)?.check_writable(&pki::new_secret()).await?),
-        };
-        Err(make_error(config.target))
+        let is_encrypted = last_saved(&config).await?.is_some_and(|it| !it.recipients().is_empty());
+        if is_encrypted && config.recipients.is_empty() {
+            return Err(BackupTaskError::EncryptedBackups(config.target));
+        }
+        Ok(open(&config)?.check_writable(&pki::new_secret()).await?)
     });
     timeout(time_limit, check).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
@@ -127,8 +108,13 @@ pub(crate) async fn backups_older_than(
     let settings = [("backup-target".to_owned(), target.to_owned())].into();
     let config = pilot.config.with_live_settings(&settings)?.autopilot.backups;
     let config = config.ok_or(BackupTaskError::EmptyTarget)?;
-    let listed =
-        run_on_thread(async move || Ok(backup::older_than(&open(&config)?, period).await?));
+    let owner = pilot.clone();
+    let listed = run_on_thread(async move || {
+        let store = open(&config)?;
+        let catalog = Catalog::read(&store).await?;
+        let Some(newest) = own_newest(&owner, &catalog).await? else { return Ok(Vec::new()) };
+        Ok(catalog.older_than(&newest, period).await)
+    });
     timeout(pilot.config.request_timeout(), listed)
         .await
         .map_err(|_| BackupTaskError::ListTimeout)?

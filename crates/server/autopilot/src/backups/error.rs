@@ -26,9 +26,6 @@ pub enum BackupTaskError {
     /// A thread cannot be started, or the free space of a disk cannot be determined.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The given target has the backups of another cluster, or of another timeline of this cluster.
-    #[error("{0} has the backups of another cluster or timeline")]
-    ForeignBackups(String),
     /// The given target has encrypted backups, but new backups would not be encrypted.
     #[error("{0} has encrypted backups; set backup-encrypt-to too, or choose another target")]
     EncryptedBackups(String),
@@ -55,9 +52,12 @@ pub enum BackupTaskError {
          without that disk, run `{2}`"
     )]
     DiskMissing(String, String, String),
-    /// The backup number or revision to restore is not positive. The field is the flag prefix.
-    #[error("{0}number and {0}rev must be positive")]
-    PointNotPositive(&'static str),
+    /// The backup to restore is malformed. The fields are the flag prefix and the reason.
+    #[error("{0}number {1}")]
+    InvalidName(&'static str, &'static str),
+    /// The revision to restore is not positive. The field is the flag prefix.
+    #[error("{0}rev must be positive")]
+    RevisionNotPositive(&'static str),
     /// The time to restore to is invalid. The fields are the flag prefix, the value and the reason.
     #[error("{0}time {1:?} {2}")]
     InvalidTime(&'static str, String, &'static str),
@@ -65,7 +65,7 @@ pub enum BackupTaskError {
     #[error("{0}time cannot be combined with {0}rev")]
     TimeWithRevision(&'static str),
     /// No backup matches the restore flags.
-    #[error("{0}; check --autopilot-restore-*")]
+    #[error("check --autopilot-restore-*: {0}")]
     NoSuchPoint(backup::Error),
     /// The restore flags may be left over from an earlier restore, so repeating it could discard
     /// newer writes. The field is the number of the target's newest backup.

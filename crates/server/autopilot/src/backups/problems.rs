@@ -6,16 +6,14 @@ use std::path::Path;
 use host::Incident;
 use metrics::Page;
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::BackupProblemKind;
+use recovery::BackupProblemKind;
 use tracing::warn;
 
 use crate::pilot::Pilot;
 
-/// The kinds of problems that are detected by inspecting the backups in the backup target.
-/// `SecondWriter` means that two clusters save to the target. `Hold` means that expired backups are
-/// kept, because they may belong to an earlier history of the cluster.
-pub(super) const TARGET_PROBLEM_KINDS: [BackupProblemKind; 2] =
-    [BackupProblemKind::SecondWriter, BackupProblemKind::Hold];
+/// The kinds of problems that a listing of the backup target shows.
+pub(super) const TIP_PROBLEM_KINDS: [BackupProblemKind; 2] =
+    [BackupProblemKind::SecondTip, BackupProblemKind::RetiredTip];
 
 /// Clears all recorded problems of the given `kinds`, and then records `problem`, if there is one.
 /// Logs `problem` unless one of its kind was already recorded.
@@ -30,21 +28,13 @@ pub(super) fn set(pilot: &Pilot, kinds: &[BackupProblemKind], problem: Option<Ba
 /// Logs a problem together with the command that fixes it, and records it as a cluster event.
 pub(super) fn log(pilot: &Pilot, problem: &BackupProblem) {
     let is_kind = |reason: BackupProblemKind| problem.reason == reason.name();
-    let (summary, remedy_prefix) = if is_kind(BackupProblemKind::Refused) {
+    let (summary, remedy_prefix) = if is_kind(BackupProblemKind::SecondTip) {
         (
-            "the backup target refuses this cluster",
-            "if this cluster is meant to replace the backed-up cluster",
+            "the backup target has several tips, so a restore needs a name",
+            "stop any other cluster that saves there; then, against the cluster that you keep",
         )
-    } else if is_kind(BackupProblemKind::SecondWriter) {
-        (
-            "two clusters save to the backup target",
-            "stop the other cluster; then, against this cluster",
-        )
-    } else if is_kind(BackupProblemKind::Hold) {
-        (
-            "keeping expired backups, because they may be of another history",
-            "to let these backups expire",
-        )
+    } else if is_kind(BackupProblemKind::RetiredTip) {
+        ("keeping the backups of a retired tip", "to let these backups expire")
     } else {
         return;
     };

@@ -9,11 +9,14 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use backup::{BackupSelection, Manifest, PastTime, RestoreOptions, RestoreOutcome, RestorePoint};
+use backup::{
+    BackupSelection, Catalog, Manifest, PastTime, RestoreOptions, RestoreOutcome, RestorePoint,
+};
 use config::{AutopilotConfig, BackupConfig, Config, RestoreConfig};
 use datadir::etcd::SnapshotRestore;
 use datadir::{ChosenStores, Parts, StateCopy};
 use jiff::{Timestamp, ZonedDateTime};
+use recovery::ledger::BackupLedger;
 use recovery::{ForkCause, safe_revision};
 use state::Member;
 use tokio::sync::watch;
@@ -21,7 +24,9 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::target::{newest, open, open_to_restore, recreate_directory, run_on_thread};
+use super::target::{
+    list, open, open_to_restore, recreate_directory, retire_replaced, run_on_thread,
+};
 
 /// How often a restore reports its progress. A shorter restore reports none.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -63,11 +68,13 @@ fn parse_restore_point(
     parse: impl Fn(&str) -> Result<Timestamp, &'static str>,
 ) -> Result<RestorePoint, BackupTaskError> {
     let prefix = flag_prefix(config);
-    if config.number.into_iter().chain(config.revision).any(|value| value <= 0) {
-        return Err(BackupTaskError::PointNotPositive(prefix));
+    if config.revision.is_some_and(|revision| revision <= 0) {
+        return Err(BackupTaskError::RevisionNotPositive(prefix));
     }
-    match (config.number.map(i64::unsigned_abs), config.revision, &config.time) {
-        (number, None, None) => Ok(number.map_or(RestorePoint::Newest, RestorePoint::Number)),
+    let number = config.number.as_deref().map(str::parse).transpose();
+    let number = number.map_err(|reason| BackupTaskError::InvalidName(prefix, reason))?;
+    match (number, config.revision, &config.time) {
+        (number, None, None) => Ok(number.map_or(RestorePoint::Newest, RestorePoint::Backup)),
         (number, Some(revision), None) => Ok(RestorePoint::Revision(revision, number)),
         (number, None, Some(text)) => {
             let time = parse(text)
@@ -105,9 +112,7 @@ pub async fn must_restore(
 pub async fn has_backup(config: &BackupConfig) -> Result<bool, BackupTaskError> {
     let config = config.clone();
     run_on_thread(async move || {
-        // The first call skips damaged manifests. The second call fails if all manifests are
-        // damaged, so that such a target never counts as empty.
-        Ok(newest(&config).await?.is_some() || backup::newest(&open(&config)?).await?.is_some())
+        Ok(!list(&config, &open(&config)?, &BackupLedger::default()).await?.is_empty())
     })
     .await
 }
@@ -168,6 +173,12 @@ pub async fn restore(
             .and_then(|()| fs::remove_dir_all(&scratch))
             .map_err(|error| BackupTaskError::Move(scratch.display().to_string(), error))?;
         info!("number" = backup.number, "time" = %backup.time, "restored a backup");
+        // A target that is full or read-only must not prevent a restore.
+        if backups.saves
+            && let Err(error) = retire_replaced(&backups, Some(&backup)).await
+        {
+            warn!("error" = %error, "failed to retire the backups of the replaced cluster");
+        }
         Ok(())
     });
     let mut work = pin!(work);
@@ -195,35 +206,22 @@ async fn write_snapshot(
     let source_config = source_config(target, config);
     let point = restore_point(config)?;
     let store = open_to_restore(&source_config)?.with_scratch(scratch.to_owned());
-    let add_nearest = |error: backup::Error| error.with_nearest_flags(flag_prefix(config));
-    let source_newest = newest(&source_config).await?;
-    // An unreadable target must not prevent a restore from another source, if the cluster will not
-    // save to it.
-    let target_newest =
-        newest(target).await.or_else(|cause| if target.saves { Err(cause) } else { Ok(None) })?;
-    if let Some(target_newest) = target_newest.as_ref().filter(|_| target.saves) {
-        // A relative time selects a different point on each run, so comparing restore points cannot
-        // show whether the flag was used before. Assume that it was if the cluster has ever been
-        // restored. The timeline's ancestors list the cluster's restores and forced starts.
-        let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
-            && target_newest
-                .timeline()
-                .ancestors
-                .iter()
-                .any(|fork| fork.cause != ForkCause::Forced);
-        // The restore flags may be left over from an earlier disaster recovery. They must not
-        // discard the writes that were backed up since then.
-        if source_newest.as_ref().map(|manifest| manifest.time) != Some(target_newest.time)
-            || may_be_left_over
-            || was_restored_before(
-                &backup::select(&store, point)
-                    .await
-                    .map_err(|error| BackupTaskError::NoSuchPoint(add_nearest(error)))?,
-                target_newest,
-            )
-        {
-            return Err(BackupTaskError::MayRepeatRestore(target_newest.number));
+    let add_flags = |error: backup::Error| error.with_alternative_flags(flag_prefix(config));
+    let no_ledger = &BackupLedger::default();
+    let source = list(&source_config, &store, no_ledger).await?;
+    let target_store = open(target)?;
+    let mut highest_revision = source.highest_revision().await;
+    match list(target, &target_store, no_ledger).await {
+        Ok(listed) => {
+            highest_revision = highest_revision.max(listed.highest_revision().await);
+            if target.saves {
+                check_not_repeated(&source, &listed, config).await?;
+            }
         }
+        Err(error) if target.saves => return Err(error),
+        // An unreadable target must not prevent a restore from another source, if the cluster will
+        // not save to it.
+        Err(_) => {}
     }
     let has_hash = |file: &Path, hash| {
         report_stage("verifying the hash".into());
@@ -240,7 +238,7 @@ async fn write_snapshot(
         options.hash_check = Some((&has_hash, &skip_flag));
     }
     let restored =
-        backup::restore(&store, &scratch.join("snapshot"), options).await.map_err(add_nearest)?;
+        backup::restore(&store, &scratch.join("snapshot"), options).await.map_err(add_flags)?;
     for warning in &restored.warnings {
         match config.is_interactive {
             true => eprintln!("Warning: {warning}"),
@@ -256,10 +254,36 @@ async fn write_snapshot(
         }
         count => warn!("leases" = count, "ttl" = LEASE_TTL_S, "restored leases with a default TTL"),
     }
-    Ok((
-        restored,
-        source_newest.iter().chain(&target_newest).map(|backup| backup.revision).fold(0, i64::max),
-    ))
+    Ok((restored, highest_revision))
+}
+
+/// Fails if the restore flags may be left over from an earlier disaster recovery. They must not
+/// discard the writes that were backed up to `target` since then.
+async fn check_not_repeated(
+    source: &Catalog<'_>,
+    target: &Catalog<'_>,
+    config: &RestoreConfig,
+) -> Result<(), BackupTaskError> {
+    let Some(newest) = target.last_saved().await? else { return Ok(()) };
+    // A relative time selects a different point on each run, so comparing restore points cannot
+    // show whether the flag was used before. Assume that it was if the cluster has ever been
+    // restored. The timeline's ancestors list the cluster's restores and forced starts.
+    let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
+        && newest.timeline().ancestors.iter().any(|fork| fork.cause != ForkCause::Forced);
+    let is_other_target = source.last_saved().await?.is_none_or(|it| it.time != newest.time);
+    let to_error = |error: backup::Error| {
+        BackupTaskError::NoSuchPoint(error.with_alternative_flags(flag_prefix(config)))
+    };
+    if is_other_target
+        || may_be_left_over
+        || was_restored_before(
+            &source.select(restore_point(config)?).await.map_err(to_error)?,
+            &newest,
+        )
+    {
+        return Err(BackupTaskError::MayRepeatRestore(newest.number));
+    }
+    Ok(())
 }
 
 /// Returns whether the cluster that saved the `newest` backup may itself have been restored from

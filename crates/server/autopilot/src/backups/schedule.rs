@@ -5,20 +5,20 @@
 //! reads some backups back to detect damage (*scrubbing*).
 //!
 //! The due time is derived from the backups in the target, so a new leader continues the same
-//! schedule. If two members save concurrently, the target accepts only one of the two backups. A
-//! manual backup does not postpone the next scheduled one, because it may come from a copy of the
-//! cluster.
+//! schedule. A manual backup does not postpone the next scheduled one.
 //!
 //! Each backup also records a *backup clock*, a counter of elapsed time that the members advance
 //! with their monotonic clocks. Pruning uses it so that a wrong wall clock cannot expire backups
 //! early.
 
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backup::{
-    BackupKind, BackupStore, Manifest, RetentionPolicy, SaveOptions, ScheduledSave, StoreOverview,
+    BackupKind, BackupStore, Catalog, Manifest, RetentionPolicy, SaveOptions, SaveOutcome,
+    ScheduledSave,
 };
 use client::Client;
 use config::BackupConfig;
@@ -26,15 +26,18 @@ use host::Incident;
 use jiff::Timestamp;
 use metrics::Page;
 use parking_lot::Mutex;
-use recovery::succession::BackupProblemKind;
+use recovery::BackupProblemKind;
+use recovery::ledger::BackupLedger;
 use services::Services;
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::BackupTaskError;
-use super::ownership::{is_backup_writer, newest_own_backup};
-use super::target::{as_argument, is_directory, newest, open, overview, run_on_thread};
+use super::spool::RunningSpool;
+use super::target::{as_argument, is_directory, last_saved, list, open, own_newest, run_on_thread};
 use super::target_state::TargetState;
+use super::writer::is_backup_writer;
 use super::{mounts, problems, scratch};
 use crate::pilot::Pilot;
 
@@ -44,6 +47,13 @@ const FULL_BACKUP_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The longest delay between rounds after a failure, and while a problem needs an operator.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// A prune lists the whole target, so it runs only this often in a retention period. Backups then
+/// expire at most a hundredth of the period late.
+const PRUNES_PER_PERIOD: u32 = 100;
+
+/// The longest time between two listings of the whole target.
+const SURVEY_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The backup schedule of a member, with its metrics. Clones share their state.
 #[derive(Clone)]
@@ -63,6 +73,16 @@ struct ScheduleStats {
     saved_at: Timestamp,
     has_backup: bool,
     failures: u64,
+}
+
+/// What the rounds of a running schedule share.
+#[derive(Clone)]
+struct RoundContext {
+    /// The member's API, as the `root` user.
+    services: Services,
+    /// The member's runtime, which outlives that of a round.
+    runtime: Handle,
+    spool: Arc<Mutex<Option<RunningSpool>>>,
 }
 
 impl BackupScheduler {
@@ -95,12 +115,13 @@ impl BackupScheduler {
         let handle = &self.pilot.handle;
         let mut leader_status = handle.cluster().watch_leader_status();
         let retry_delay = RETRY_DELAY_MAX.min(self.config.interval);
+        let context = RoundContext { services, runtime: Handle::current(), spool: Arc::default() };
         loop {
             let is_leader = leader_status.borrow_and_update().ready;
             let scheduler = self.clone();
-            let services = services.clone();
+            let context = context.clone();
             let outcome = self
-                .supervise(run_on_thread(async move || scheduler.run_round(services).await))
+                .supervise(run_on_thread(async move || scheduler.run_round(&context).await))
                 .await;
             handle.set_saves_backups(outcome.is_ok() && !self.target_state.lock().has_failed);
             let pause = match outcome {
@@ -147,7 +168,7 @@ impl BackupScheduler {
             let config = self.config.clone();
             let running_probe = probe.get_or_insert_with(|| {
                 Box::pin(run_on_thread(async move || {
-                    newest(&config).await?;
+                    last_saved(&config).await?;
                     // Only a directory gets a write test. Bucket requests have timeouts, and the
                     // credentials may not allow deletes.
                     if is_directory(&config) {
@@ -166,109 +187,137 @@ impl BackupScheduler {
 
     /// Saves a backup if one is due and this member is the backup writer. Returns the time until
     /// the next backup, or `None` if it is overdue.
-    async fn run_round(&self, services: Services) -> Result<Option<Duration>, BackupTaskError> {
-        let (overview, own_newest) = self.inspect_target().await?;
-        let newest = overview.newest();
-        let waited = newest
-            .map(|backup| (backup.clock().elapsed_ms, self.time_since_backup(backup)))
-            .unwrap_or_default();
-        let was_damaged = newest.is_some_and(|backup| {
+    async fn run_round(&self, context: &RoundContext) -> Result<Option<Duration>, BackupTaskError> {
+        let store = open(&self.config)?;
+        let (catalog, newest) = self.inspect_target(&store).await?;
+        let previous = match &newest {
+            Some(newest) => Some(newest.clone()),
+            None => catalog.last_saved().await?,
+        };
+        let waited = previous.map(|it| (it.clock().elapsed_ms, self.time_since_backup(&it)));
+        let was_damaged = newest.as_ref().is_some_and(|backup| {
             self.target_state.lock().damaged_chain == Some(backup.chain_number())
         });
-        let due_in = own_newest.as_ref().and_then(|own_newest| {
-            self.due_in(own_newest).or_else(|| self.full_backup_delay(own_newest))
+        let due_in = newest.as_ref().and_then(|newest| {
+            self.due_in(newest).or_else(|| self.full_backup_delay(context, newest))
         });
-        if due_in.is_some() && !was_damaged || !is_backup_writer(&self.pilot).await {
+        let is_due = due_in.is_none() || was_damaged;
+        if (is_due || context.spool.lock().is_some()) && !is_backup_writer(&self.pilot).await {
+            *context.spool.lock() = None;
             return Ok(due_in);
         }
-        let outcome = self.save_and_maintain(services, own_newest, waited, was_damaged).await;
+        if !is_due {
+            return Ok(due_in);
+        }
+        let schedule = ScheduledSave {
+            waited: waited.unwrap_or_default(),
+            interval: self.config.interval,
+            is_damaged: was_damaged,
+            spool: None,
+        };
+        let outcome = self.save_and_maintain(context, newest, schedule).await;
         self.target_state.lock().has_failed = outcome.is_err();
         outcome
     }
 
     /// Saves a backup, prunes and scrubs. Returns the time until the next backup, or `None` if it
-    /// is overdue.
-    ///
-    /// `own_newest` is this cluster's newest backup. `waited` is the backup clock of the target's
-    /// newest backup, and the time since this member first saw that value.
+    /// is overdue. `newest` is this cluster's newest backup.
     async fn save_and_maintain(
         &self,
-        services: Services,
-        own_newest: Option<Manifest>,
-        waited: (u64, Duration),
-        was_damaged: bool,
+        context: &RoundContext,
+        newest: Option<Manifest>,
+        schedule: ScheduledSave<'_>,
     ) -> Result<Option<Duration>, BackupTaskError> {
         let scratch = scratch::prepare(&self.pilot, &self.config)?;
         let store = open(&self.config)?.with_scratch(scratch.clone());
         let saved = match scratch::check_space(&self.pilot, &self.config, &scratch) {
-            Ok(()) => self.save(&store, &Client::over(services), waited, was_damaged).await,
+            Ok(()) => self.save_with_spool(context, &store, schedule, scratch).await,
             Err(error) if is_directory(&self.config) => Err(error),
             // Skip pruning, because pruning a bucket needs local disk space too.
             Err(error) => return Err(error),
         };
-        let (overview, latest) = self.inspect_target().await?;
-        let has_newer_backup =
-            latest.as_ref().map(|backup| backup.number) > own_newest.map(|backup| backup.number);
-        let saved = match (saved, latest) {
-            (Ok(saved), _) => saved,
-            // Another member or a manual backup won the race.
-            (Err(_), Some(latest)) if has_newer_backup => return Ok(self.due_in(&latest)),
-            (Err(error), latest) => {
-                // Prune despite the failure, because expired chains may have filled the target.
-                if let Some(latest) = latest {
-                    self.prune(&store, &latest).await;
-                }
-                return Err(error);
-            }
-        };
-        // Every kind other than `Changes` (an incremental backup) starts a new chain.
-        if saved.kind != BackupKind::Changes {
-            let problem = overview.problem(&as_argument(&self.config), &self.config.recipients);
-            problem.inspect(|problem| problems::log(&self.pilot, problem));
+        let (catalog, latest) = self.inspect_target(&store).await?;
+        // Prune despite a failure, because expired chains may have filled the target.
+        if let Some(latest) = &latest {
+            self.prune(&store, latest).await;
         }
-        self.prune(&store, &saved).await;
-        let is_damaged = self.scrub(&store, &saved).await;
+        let has_newer = |latest: &Manifest| newest.is_none_or(|it| it.number < latest.number);
+        let saved = match (saved, latest.filter(has_newer)) {
+            (Ok(saved), _) => saved,
+            // In the flat format, another member or a manual backup can win the race for a number.
+            (Err(_), Some(latest)) => return Ok(self.due_in(&latest)),
+            (Err(error), None) => return Err(error),
+        };
+        let is_damaged = self.scrub(&catalog, &saved).await;
         // Replace a damaged chain at once, but not twice in a row. Otherwise a target that damages
         // every new file would cause a flood of full backups.
-        Ok(self.due_in(&saved).filter(|_| !is_damaged || was_damaged))
+        Ok(self.due_in(&saved).filter(|_| !is_damaged || schedule.is_damaged))
     }
 
-    /// Lists the target, and updates the metrics and the reported problems. Returns the overview of
-    /// the target, and this cluster's newest backup.
-    async fn inspect_target(&self) -> Result<(StoreOverview, Option<Manifest>), BackupTaskError> {
+    /// Lists the target, and updates the metrics and the reported problems. Also returns this
+    /// cluster's newest backup.
+    async fn inspect_target<'a>(
+        &self,
+        store: &'a BackupStore,
+    ) -> Result<(Catalog<'a>, Option<Manifest>), BackupTaskError> {
         let pilot = &self.pilot;
         let config = &self.config;
-        let overview = overview(config).await?;
-        if !overview.newest().is_some_and(Manifest::is_target_confirmed) {
-            mounts::check_recorded_mount(pilot, config, as_argument(config))?;
-        }
+        let catalog = self.list_target(store).await?;
         // Catch up with the leader first, which `has_quorum` does as a side effect. A lagging
         // member may not have applied the ID of the newest backup, and would then attribute that
         // backup to another cluster.
         pilot.has_quorum().await;
-        let own_newest = newest_own_backup(pilot, &overview)?.cloned();
-        let problem = overview.problem(&as_argument(config), &config.recipients);
-        problems::set(pilot, &problems::TARGET_PROBLEM_KINDS, problem);
-        if own_newest.as_ref().map(|backup| backup.number)
-            == overview.newest().map(|backup| backup.number)
+        let newest = own_newest(pilot, &catalog).await?;
+        let is_confirmed = Manifest::is_target_confirmed;
+        if !newest.as_ref().is_some_and(is_confirmed)
+            && !catalog.last_saved().await?.as_ref().is_some_and(is_confirmed)
         {
-            problems::set(pilot, &[BackupProblemKind::Refused], None);
+            mounts::check_recorded_mount(pilot, config, as_argument(config))?;
         }
-        let Some(own_newest) = own_newest else { return Ok((overview, None)) };
-        if own_newest.provenance().member != pilot.handle.identity().node.0 {
-            problems::set(pilot, &[BackupProblemKind::PruneFailed], None);
+        let problem = catalog.problem(&as_argument(config), &config.recipients).await;
+        problems::set(pilot, &problems::TIP_PROBLEM_KINDS, problem);
+        let Some(newest) = newest else { return Ok((catalog, None)) };
+        if newest.member() != pilot.handle.identity().node.0 && self.due_in(&newest).is_some() {
+            problems::set(
+                pilot,
+                &[BackupProblemKind::Refused, BackupProblemKind::PruneFailed],
+                None,
+            );
         }
         if is_directory(config)
             && let Err(error) = mounts::record_mount_point(pilot, &config.target)
         {
             warn!("error" = %error, "failed to record the mount point of the backup target");
         }
-        if let Some(time) = own_newest.scheduled_time() {
+        if let Some(time) = newest.scheduled_time() {
             let mut stats = self.stats.lock();
             stats.saved_at = time;
             stats.has_backup = true;
         }
-        Ok((overview, Some(own_newest)))
+        Ok((catalog, Some(newest)))
+    }
+
+    /// Lists the cluster's own chain and the newer ones. Lists the whole target if they have
+    /// branches, if a new chain has started, or if a survey is due.
+    async fn list_target<'a>(
+        &self,
+        store: &'a BackupStore,
+    ) -> Result<Catalog<'a>, BackupTaskError> {
+        let now = self.started.elapsed();
+        let TargetState { next_survey_at, surveyed_chain, .. } = *self.target_state.lock();
+        if now < next_survey_at {
+            let ledger = self.pilot.keyspace.data.published().backup_ledger()?;
+            let recent = list(&self.config, store, &ledger).await?;
+            if !recent.has_branches() && recent.newest_chain() == surveyed_chain {
+                return Ok(recent);
+            }
+        }
+        let all = list(&self.config, store, &BackupLedger::default()).await?;
+        let pause = if all.has_branches() { Duration::ZERO } else { SURVEY_INTERVAL };
+        let mut target_state = self.target_state.lock();
+        target_state.next_survey_at = now + pause;
+        target_state.surveyed_chain = all.newest_chain();
+        Ok(all)
     }
 
     /// Returns the monotonic time since this member first saw the backup clock value that `newest`
@@ -285,7 +334,10 @@ impl BackupScheduler {
 
     /// Returns how long to delay an overdue backup, if that backup has to be a full one. The delay
     /// keeps full backups from running back to back.
-    fn full_backup_delay(&self, newest: &Manifest) -> Option<Duration> {
+    fn full_backup_delay(&self, context: &RoundContext, newest: &Manifest) -> Option<Duration> {
+        if context.spool.lock().as_ref().is_some_and(|it| it.changes.continues(newest.revision)) {
+            return None;
+        }
         let compacted = self.pilot.keyspace.data.peek(|state| state.snapshot.compacted()).0;
         let pause = self.target_state.lock().full_backup_delay(
             self.started.elapsed(),
@@ -296,28 +348,46 @@ impl BackupScheduler {
         Some(pause)
     }
 
+    /// Saves a backup with the changes in the spool, and then a full one if that is due. Starts the
+    /// spool if it is not running.
+    async fn save_with_spool(
+        &self,
+        context: &RoundContext,
+        store: &BackupStore,
+        schedule: ScheduledSave<'_>,
+        scratch: PathBuf,
+    ) -> Result<Manifest, BackupTaskError> {
+        let RoundContext { services, runtime, spool } = context;
+        spool.lock().take_if(|spool| spool.changes.has_ended());
+        let start =
+            || RunningSpool::start(runtime, (&self.pilot, &self.config), services.clone(), scratch);
+        let spool = spool.lock().get_or_insert_with(start).changes.clone();
+        let client = Client::over(services.clone());
+        let mut saved =
+            self.save(store, &client, ScheduledSave { spool: Some(&spool), ..schedule }).await?;
+        spool.discard_up_to(saved.backup.revision);
+        if saved.is_full_due {
+            // The first backup has counted the wait.
+            let schedule = ScheduledSave { waited: Default::default(), ..schedule };
+            saved = self.save(store, &client, schedule).await?;
+        }
+        Ok(saved.backup)
+    }
+
     async fn save(
         &self,
         store: &BackupStore,
         client: &Client,
-        waited: (u64, Duration),
-        is_damaged: bool,
-    ) -> Result<Manifest, BackupTaskError> {
-        let was_overtaken = self.target_state.lock().was_overtaken;
+        schedule: ScheduledSave<'_>,
+    ) -> Result<SaveOutcome, BackupTaskError> {
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
-            allow_new_cluster: false,
-            scheduled: Some(ScheduledSave {
-                waited,
-                interval: self.config.interval,
-                is_damaged,
-                was_overtaken,
-            }),
+            keep_for: self.config.keep_for,
+            retires_others: false,
+            scheduled: Some(schedule),
         };
         let started = self.started.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
-        self.target_state.lock().was_overtaken =
-            saved.as_ref().is_err_and(backup::Error::is_overtaken);
         let refusal = saved.as_ref().err().filter(|error| error.is_refusal());
         self.set_problem(BackupProblemKind::Refused, refusal);
         let saved = saved?;
@@ -327,18 +397,15 @@ impl BackupScheduler {
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
         let text = format!("backup {number} was saved, up to revision {revision}");
         self.pilot.handle.cluster().record_incident(&Incident::Backup(text), &kind);
-        if let Some(reason) = saved.identity_error {
-            warn!("error" = %reason, "failed to commit a backup's identity");
-        }
-        if let Some(reason) = saved.cleanup_error {
+        if let Some(reason) = &saved.cleanup_error {
             warn!("error" = %reason, "failed to remove the files of an interrupted backup");
         }
-        if saved.backup.kind == BackupKind::ChainIncomplete && !is_damaged {
+        if saved.backup.kind == BackupKind::ChainIncomplete && !schedule.is_damaged {
             self.report_broken_chain(&format!(
                 "a file before backup {number} is missing or damaged"
             ));
         }
-        Ok(saved.backup)
+        Ok(saved)
     }
 
     async fn prune(&self, store: &BackupStore, newest: &Manifest) {
@@ -347,13 +414,19 @@ impl BackupScheduler {
             return;
         }
         let period = self.config.keep_for;
-        let own_newest = Some(newest.number);
-        let pruned =
-            backup::prune(store, RetentionPolicy { chains: 1, period, own_newest, clock }).await;
+        // An operator has confirmed a shared setting, with a list of the backups that it deletes.
+        let may_shorten = (self.pilot.handle.cluster())
+            .peek(|state| state.registry().settings.contains_key("backup-keep-for"));
+        let own_newest = Some(newest);
+        let policy = RetentionPolicy { chains: 1, period, may_shorten, own_newest, clock };
+        let pruned = backup::prune(store, policy).await;
         self.set_problem(BackupProblemKind::PruneFailed, pruned.as_ref().err());
         let mut target_state = self.target_state.lock();
         match pruned {
-            Ok(_) => target_state.prune_succeeded(),
+            Ok(_) => {
+                let pause = (period / PRUNES_PER_PERIOD).min(SURVEY_INTERVAL);
+                target_state.prune_succeeded(self.started.elapsed(), pause);
+            }
             Err(error) => {
                 let pause = target_state.prune_failed(self.started.elapsed(), self.config.interval);
                 warn!("error" = %error, "retry-in" = ?pause, "failed to delete expired backups");
@@ -370,10 +443,10 @@ impl BackupScheduler {
     }
 
     /// Reads back some backups in the chain of `saved`, and returns whether one is damaged.
-    async fn scrub(&self, store: &BackupStore, saved: &Manifest) -> bool {
+    async fn scrub(&self, catalog: &Catalog<'_>, saved: &Manifest) -> bool {
         let mut budget = self.target_state.lock().scrub;
         budget.set_interval(self.config.interval);
-        let damage = backup::scrub(store, saved, &mut budget).await.unwrap_or_else(|error| {
+        let damage = catalog.scrub(saved, &mut budget).await.unwrap_or_else(|error| {
             self.stats.lock().failures += 1;
             warn!("error" = %error, "failed to read a backup back");
             None

@@ -3,13 +3,16 @@
 use std::path::{self, Path};
 use std::thread;
 
-use backup::{BackupStore, BucketOptions, Identities, Manifest, Recipients, StoreOverview};
+use backup::{BackupStore, BackupWriter, BucketOptions, Catalog, Identities, Manifest, Recipients};
 use config::BackupConfig;
+use recovery::ledger::BackupLedger;
+use state::Level;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use super::BackupTaskError;
 use super::mounts;
+use crate::pilot::Pilot;
 
 /// Opens the target for saving and listing, which need no private keys.
 ///
@@ -45,27 +48,52 @@ pub fn is_snapshot(source: &str) -> bool {
     Path::new(source).is_file()
 }
 
-/// Returns the newest readable backup. Fails if the target is a directory that is missing, or whose
-/// disk is not mounted.
-pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, BackupTaskError> {
-    require_mounted(config, backup::newest_readable(&open(config)?).await)
-}
-
-/// Returns an overview of the clusters that have saved to the target. Fails like [`newest`].
-pub(super) async fn overview(config: &BackupConfig) -> Result<StoreOverview, BackupTaskError> {
-    require_mounted(config, backup::overview(&open(config)?).await)
-}
-
-/// Returns `access_result`, unless the target's disk is not mounted. The caller accesses the target
-/// before this check, because the access can trigger an automount.
-fn require_mounted<T>(
+/// Retires the tips that a restored cluster replaces in the target. `restored` is the backup that
+/// it continues, if that is in the target.
+///
+/// # Errors
+///
+/// Returns an error if the target cannot be listed or written.
+pub async fn retire_replaced(
     config: &BackupConfig,
-    access_result: Result<T, backup::Error>,
-) -> Result<T, BackupTaskError> {
+    restored: Option<&Manifest>,
+) -> Result<(), BackupTaskError> {
+    let store = open(config)?;
+    Ok(list(config, &store, &BackupLedger::default()).await?.retire_replaced(restored).await?)
+}
+
+/// Returns the intact backup with the highest number. Fails like [`list`].
+pub(super) async fn last_saved(config: &BackupConfig) -> Result<Option<Manifest>, BackupTaskError> {
+    Ok(list(config, &open(config)?, &BackupLedger::default()).await?.last_saved().await?)
+}
+
+/// Lists the target back to the last backup in `ledger`. Fails if the target is a directory that is
+/// missing, or whose disk is not mounted.
+pub(super) async fn list<'a>(
+    config: &BackupConfig,
+    store: &'a BackupStore,
+    ledger: &BackupLedger,
+) -> Result<Catalog<'a>, BackupTaskError> {
+    // Access the target first, because that can trigger an automount.
+    let catalog = Catalog::read_recent(store, ledger).await;
     if is_directory(config) {
         mounts::check_mounted(config.target.as_ref())?;
     }
-    Ok(access_result?)
+    Ok(catalog?)
+}
+
+/// Returns the newest backup of this member's cluster.
+pub(super) async fn own_newest(
+    pilot: &Pilot,
+    catalog: &Catalog<'_>,
+) -> Result<Option<Manifest>, BackupTaskError> {
+    let writer = BackupWriter {
+        cluster_id: &format!("{:x}", pilot.handle.identity().cluster.0),
+        timeline: &pilot.timeline_report().timeline,
+        ledger: &pilot.keyspace.data.published().backup_ledger()?,
+        links_backups: pilot.keyspace.data.peek(|state| state.level >= Level::BACKUP_TREE),
+    };
+    Ok(catalog.newest_of(writer).await?)
 }
 
 pub(super) fn is_directory(config: &BackupConfig) -> bool {

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use backup::BackupName;
 use recovery::retention::VersionTimer;
 use recovery::scrub::ScrubBudget;
 
@@ -28,8 +29,10 @@ pub(super) struct TargetState {
     pub(super) broken_at: Option<Duration>,
     /// Whether this member's last attempt to save a backup failed.
     pub(super) has_failed: bool,
-    /// Whether the last attempt failed because a concurrent backup took the same backup number.
-    pub(super) was_overtaken: bool,
+    /// When the whole target is listed next. A target with branches is listed in every round.
+    pub(super) next_survey_at: Duration,
+    /// The newest chain when the whole target was last listed.
+    pub(super) surveyed_chain: Option<BackupName>,
     full_backup_paused_until: Duration,
     next_prune_at: Duration,
     prune_backoff: Duration,
@@ -71,7 +74,9 @@ impl TargetState {
         self.prune_backoff
     }
 
-    pub(super) fn prune_succeeded(&mut self) {
+    /// Records a successful prune, after which the next one waits for `pause`.
+    pub(super) fn prune_succeeded(&mut self, now: Duration, pause: Duration) {
+        self.next_prune_at = now + pause;
         self.prune_backoff = Duration::ZERO;
     }
 }
@@ -118,7 +123,7 @@ mod tests {
             }
         }
         assert_eq!(attempts, [0, 2, 6, 14, 30, 54, 78]);
-        state.prune_succeeded();
+        state.prune_succeeded(100 * hour, hour);
         assert_eq!(state.prune_failed(200 * hour, hour), 2 * hour);
     }
 }

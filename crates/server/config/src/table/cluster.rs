@@ -175,7 +175,12 @@ pub(super) const AUTOPILOT: &[FlagDefinition] = &[
         "point-in-time restore: the state at this time, such as 2026-01-31T15:04:05Z",
     ),
     flag("autopilot-restore-rev", SettingType::Int, "0", "restore exactly this revision"),
-    flag("autopilot-restore-number", SettingType::Int, "0", "restore the backup with this number"),
+    flag(
+        "autopilot-restore-number",
+        SettingType::Text,
+        "0",
+        "restore the backup with this number or name",
+    ),
     flag(
         "autopilot-restore-skip-hash-check",
         SettingType::Bool,

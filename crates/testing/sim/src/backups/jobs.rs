@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use recovery::ledger::TARGET_BITS;
 use recovery::retention::ChainAge;
-use recovery::succession::Continuity;
-use recovery::tree::{Ancestry, BackupNode, BackupTree, ChainRetention, TipState};
+use recovery::tree::{Ancestry, BackupNode, BackupTree, ChainRetention, Continuity, TipState};
 
 use super::{BackupRun, Job, StoredBackup};
 use crate::violation::Violation;
@@ -134,7 +134,7 @@ impl BackupRun<'_> {
         let disk = &mut self.cluster(at).disk;
         if has_ledger {
             disk.log.push(id);
-            disk.ledger.add_identity(id);
+            disk.ledger.add_identity(id, TARGET_BITS);
         }
         backup.committed = disk.ledger.identities.clone();
         backup.node.parents = ancestry.parents(id, &disk.ledger)?;

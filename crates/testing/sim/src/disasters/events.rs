@@ -11,14 +11,10 @@ impl DisasterRun<'_> {
     pub(super) fn inject_event(&mut self, at: usize) -> &'static str {
         let host = &mut self.hosts[at];
         let random = &mut self.random;
-        match random.below(17) {
+        match random.below(14) {
             0 | 1 => {
                 host.is_partitioned = random.permille(400);
                 if host.is_partitioned { "partitioned" } else { "connected" }
-            }
-            2 => {
-                host.clock_error = *random.pick(&[0, 0, 10_000, -10_000]);
-                "clock set"
             }
             3 => {
                 host.disk_snapshot = host.disk.clone().filter(|disk| disk.voters.contains(&at));
@@ -70,16 +66,6 @@ impl DisasterRun<'_> {
                 self.disk_mut(at).force.last_start = LastStart::WithFlag { token, peer_urls };
                 "restarted alone, with a leftover force flag"
             }
-            14 if host.disk.is_some() => {
-                self.disk_mut(at).is_corrupt = true;
-                "corrupted"
-            }
-            15 => self.repair(at),
-            16 if random.permille(300) => {
-                self.holds.clear();
-                self.backups.iter_mut().for_each(|backup| backup.is_released = true);
-                "holds released"
-            }
             _ => {
                 host.process = None;
                 "crashed"
@@ -95,22 +81,6 @@ impl DisasterRun<'_> {
             host.process = None;
             host.has_force_flag = false;
         }
-    }
-
-    /// Replaces the data of a corrupt member while it runs.
-    fn repair(&mut self, at: usize) -> &'static str {
-        let Some(group) = self.quorum_of(at).filter(|it| it.len() > 1 && self.disk(at).is_corrupt)
-        else {
-            return "nothing to repair";
-        };
-        let entry = self.random.next();
-        let leader = self.disk_mut(group[0]);
-        leader.log.push(entry);
-        leader.ledger.add_corruption(at as u64 + 1, leader.log.len() as u64);
-        self.disk_mut(at).is_corrupt = false;
-        self.process_mut(at).run_id = entry;
-        self.tally.count("disaster: repaired");
-        "repaired"
     }
 
     fn clone_disk(&mut self, at: usize) -> &'static str {
@@ -134,18 +104,14 @@ impl DisasterRun<'_> {
     /// which the operator may abandon halfway.
     fn restore(&mut self, at: usize) -> &'static str {
         let backup = self.random.pick(&self.backups);
-        let mut disk = DiskImage { log: backup.state.clone(), ..DiskImage::default() };
-        disk.timeline = backup.provenance.timeline.fork(disk.revision(), ForkCause::Restored(0));
+        let mut disk = DiskImage { log: backup.log.clone(), ..DiskImage::default() };
+        disk.timeline = backup.timeline.fork(disk.revision(), ForkCause::Restored(0));
         disk.forks = [&backup.forks[..], &[(backup.history, ForkCause::Restored(0))]].concat();
         let is_alone = at >= PRODUCTION || self.random.permille(500);
         let (voters, restored) =
             if is_alone { (at..at + 1, at..=at) } else { (0..PRODUCTION, 0..=at) };
         disk.voters = voters.collect();
         self.install(restored, disk);
-        // A restore drill can select production's backup target by mistake.
-        if is_alone && self.random.permille(200) {
-            self.reservations.extend(self.backups.last().map(|newest| (at, newest.number)));
-        }
         self.tally.count("disaster: restored");
         if is_alone { "restored alone" } else { "restored with the machines before it" }
     }

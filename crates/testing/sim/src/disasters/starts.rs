@@ -257,8 +257,6 @@ impl DisasterRun<'_> {
         let voters = &self.disk(at).voters;
         let has_one_peer = voters.len() == 2 && voters.contains(&at);
         let process = MemberProcess {
-            run_id: self.random.next(),
-            backup_timer: Default::default(),
             started_at: self.now,
             must_force_if_alone: host.has_force_flag
                 && !self.has_autopilot

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use backup::{BackupSelection, BackupStore, RestorePoint};
+use backup::{BackupName, BackupSelection, BackupStore, RestorePoint};
 use bytes::Bytes;
 use client::{Client, Consistency, Get, Reason};
 use recovery::{Timeline, TimelineRelation};
@@ -15,7 +15,7 @@ use tools::inspect::rollback::{PlanOptions, RollbackError, RollbackPlan};
 use tools::inspect::{KeyReadError, KeyScope, RevisionView};
 
 use crate::call::{CommandCall, request_failure};
-use crate::commands::backup::{store, with_identities};
+use crate::commands::backup::{backup_name, store, with_identities};
 use crate::commands::inspect::{int_flag, read, read_failure, with_context};
 use crate::commands::times::{self, TimeFlag};
 use crate::failure::{CliFailure, ExitKind};
@@ -220,8 +220,7 @@ fn open_backup(
     let store = with_identities(call, store(call, target.as_bytes())?)?;
     let cluster = cluster_client(call)?;
     let member_times = call.request(cluster.revision_times())?;
-    let last_backup =
-        call.flags.is_set("number").then(|| int_flag(call, "number", 1..=i64::MAX)).transpose()?;
+    let last_backup = backup_name(call)?;
     let member_now = member_times.as_ref().map(|response| response.now_seconds);
     let selection = match time
         .map(|time| (time, time.resolve_in_backups(call, &store, last_backup, member_now)))
@@ -260,21 +259,21 @@ fn open_backup(
     Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
 }
 
-/// Selects the backup that contains `revision`, among those numbered up to `last_backup`. Revision
+/// Selects the backup that contains `revision`, among `last_backup` and its ancestors. Revision
 /// 0 means the newest.
 fn select_revision(
     call: &CommandCall,
     store: &BackupStore,
     revision: i64,
-    last_backup: Option<u64>,
+    last_backup: Option<BackupName>,
 ) -> Result<BackupSelection, CliFailure> {
     let point = match revision {
-        0 => last_backup.map_or(RestorePoint::Newest, RestorePoint::Number),
+        0 => last_backup.map_or(RestorePoint::Newest, RestorePoint::Backup),
         _ => RestorePoint::Revision(revision, last_backup),
     };
-    let selection = call.block_on(backup::select(store, point))?.map_err(|error| {
+    let selection = call.block_on(offline::select(store, point))?.map_err(|error| {
         let hint = "`etcdctl backup list` shows the saved revisions";
-        CliFailure::new(ExitKind::Error, format!("{}; {hint}", error.with_nearest_flags("--")))
+        CliFailure::new(ExitKind::Error, format!("{}\n{hint}", error.with_alternative_flags("--")))
     })?;
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     Ok(selection)

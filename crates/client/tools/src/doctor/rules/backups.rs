@@ -1,10 +1,10 @@
 //! Rules of `etcdctl doctor` for backups: the members' scheduled backups, and the target passed to
 //! `--backup`.
 //!
-//! The `backup` crate defines targets, chains and holds.
+//! The `backup` crate defines targets, chains and tips.
 
 use proto::autopilotpb::BackupProblem;
-use recovery::succession::BackupProblemKind;
+use recovery::BackupProblemKind;
 
 use super::format::{format_seconds, pluralize, reconfigure_command, shell_quote};
 use crate::doctor::access::unix_ms;
@@ -60,20 +60,18 @@ fn problem_finding(reason: BackupProblemKind, details: Option<&BackupProblem>) -
         BackupProblemKind::Refused => (
             Check::BackupRefused,
             "the backup target refuses this cluster",
-            "use a separate target for a restore drill or a cluster copy; run the command below \
-             only if this cluster replaces the backed-up cluster, whose backups will then expire",
+            "set --backup-encrypt-to to a key that has not leaked, or choose another target",
         ),
-        BackupProblemKind::SecondWriter => (
+        BackupProblemKind::SecondTip => (
             Check::BackupSecondWriter,
-            "two clusters write to the backup target",
-            "stop the other cluster, or configure a separate target for it; then run the command \
-             below against the cluster that you keep",
+            "the backup target has several tips, so a restore needs a name",
+            "if another cluster still saves there, stop it or give it a separate target; then run \
+             the command below against the cluster that you keep, which retires the other tips",
         ),
-        BackupProblemKind::Hold => (
+        BackupProblemKind::RetiredTip => (
             Check::BackupRetention,
-            "the backups of an earlier history are kept from expiring",
-            "let these backups expire if no copy of this cluster writes to the target, and you \
-             need none of the lost writes",
+            "the backups of a retired tip are kept from expiring",
+            "let these backups expire if you need none of the writes that only they have",
         ),
         BackupProblemKind::PruneFailed => (
             Check::BackupRetention,
@@ -190,7 +188,7 @@ fn check_target(
     }
     // A target without a readable backup is reported as a finding below, not as a skipped check.
     if let (Ok(_), Err(error)) = (&backups.newest, &backups.problem) {
-        report.skip("whether a hold keeps the backups from expiring", error);
+        report.skip("whether the backups have several tips", error);
     }
     let is_from_other_cluster =
         backups.cluster_id.as_ref().is_some_and(|id| *id != latest.cluster_id);
@@ -223,8 +221,7 @@ fn check_target(
             let summary = "there is no backup of this cluster";
             let finding = Finding::new(Check::BackupMissing, Severity::Critical, summary);
             let advice = "configure a separate target for this cluster; run the command below only \
-                          if this cluster replaces the backed-up cluster, whose backups will then \
-                          expire";
+                          if this cluster replaces the backed-up cluster, whose tip it retires";
             let finding = finding
                 .with_evidence([line])
                 .with_advice(advice, save_command(&["--new-cluster".into()]));

@@ -1,0 +1,87 @@
+//! Tests that the backups in a target form a tree: parents, tips, names and recorded retention.
+
+use super::*;
+use crate::autopilot::chains::roll_back_disk;
+use crate::doctor::{commands_in, shell};
+
+#[test]
+fn a_rolled_back_disk_continues_its_last_ancestor_and_makes_a_second_tip() {
+    let mut fixture = BackupFixture::start();
+    fixture.run("put k shared");
+    fixture.save("first");
+    let target = fixture.path("backups");
+    let ctl = fixture.ctl.clone().with_long_timeout();
+    let save = || drop(ctl.run(&["backup", "save", &target]));
+    roll_back_disk(&mut fixture.cluster.members[0], &ctl, save);
+    fixture.run("put k later");
+    fixture.save("changes");
+    let tips = Vec::from_iter(fixture.backup("list").iter().map(|backup| backup["tip"].clone()));
+    assert_eq!(tips, [Value::Null, "live".into(), "live".into()]);
+
+    // Each printed command restores one of the tips.
+    let error = fixture.try_backup("restore out --lease-ttl=5").unwrap_err();
+    let restore = |command: &str| {
+        assert!(command.ends_with("--lease-ttl=5"), "{command}");
+        let line =
+            format!("{command} > /dev/null && etcdctl get --prefix '' --snapshot out; rm out");
+        succeed(shell(&line).current_dir(fixture.cluster.path()))
+    };
+    let restored = Vec::from_iter(commands_in(&error).map(restore));
+    assert_eq!(restored, ["filler\nlost\nk\nshared\n", "k\nlater\n"]);
+
+    // The shared backup stays as long as the other tip needs it.
+    assert_eq!(fixture.backup("save --full --keep=1 --new-cluster")[1]["deleted"], 1);
+    assert_eq!(fixture.numbers(), [1, 2, 4]);
+    fixture.verify("--number=2");
+    assert_eq!(fixture.backup("prune --keep=1 --new-cluster")[0]["deleted"], 2);
+    assert_eq!(fixture.file_names("backups").len(), 4);
+}
+
+#[test]
+fn concurrent_saves_all_succeed_and_make_no_second_tip() {
+    let fixture = BackupFixture::start();
+    let load = Load::start("load", fixture.cluster.endpoints(), 1);
+    for _ in 0..4 {
+        let mut saves = ["save", "save", "save --full"]
+            .map(|line| Process::spawn(&mut fixture.command(line), None));
+        for save in &mut saves {
+            assert!(save.wait(WAIT_MAX).expect("it exits").success(), "{}", save.tail(5));
+        }
+        fixture.verify("");
+    }
+    load.finish();
+    assert_eq!(fixture.numbers().len(), 12);
+    fixture.backup("save --full --keep=1");
+    assert_eq!(fixture.file_names("backups").len(), 4);
+}
+
+#[test]
+fn a_chain_continues_after_a_compaction_and_a_restart() {
+    let mut fixture = BackupFixture::start();
+    fixture.run("put a 1; put a 2");
+    fixture.save("first");
+    fixture.compact();
+    fixture.cluster.members[0].restart();
+    fixture.run("put a 3");
+    fixture.save("changes");
+    fixture.verify("");
+}
+
+#[test]
+fn only_prune_shortens_the_retention_that_a_backup_records() {
+    let fixture = BackupFixture::start();
+    fixture.backup("save --keep-for=1h");
+    assert_eq!(fixture.backup("save --full --keep-for=1ns")[1]["deleted"], 0);
+    assert_eq!(fixture.backup("prune --keep-for=1ns")[0]["deleted"], 1);
+}
+
+#[test]
+fn the_files_of_an_interrupted_save_are_no_backup_and_expire() {
+    let fixture = BackupFixture::start();
+    fixture.save("first");
+    fs::remove_file(manifest_path(fixture.path("backups"), 1).unwrap()).unwrap();
+    assert_eq!(fixture.numbers(), [0; 0]);
+    fixture.save("first");
+    fixture.backup("save --full --keep=1");
+    assert_eq!((fixture.numbers(), fixture.file_names("backups").len()), (vec![2.into()], 4));
+}
