@@ -73,14 +73,16 @@ impl Machine {
         self.dir.path().join("a $machine").join(name)
     }
 
-    /// Builds an `etcdd` command for this machine. The first argument is `init`, `join` or `move`.
+    /// Builds an `etcdd` command for this machine. The first argument is the subcommand.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
-        command.args([arguments[0], "--address", &self.host]);
-        if arguments[0] != "move" {
+        command.args([arguments[0], "--dir"]).arg(self.file(""));
+        if arguments[0] != "promote" {
+            command.args(["--address", &self.host, "--port", &self.port.to_string()]);
+        }
+        if !["move", "promote"].contains(&arguments[0]) {
             command.args(["--name", self.name]);
         }
-        command.args(["--port", &self.port.to_string(), "--dir"]).arg(self.file(""));
         command.args(&arguments[1..]);
         command
     }

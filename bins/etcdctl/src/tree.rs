@@ -312,8 +312,14 @@ static CLUSTER: [Command; 15] = [
 ];
 
 static BACKUP: [Command; 5] = [
-    Command::new("list", "[target]", "Lists the backups, oldest first.", if_backup(backup::list))
-        .examples(&["etcdctl backup list /mnt/backups/etcdd"]),
+    Command::new(
+        "list",
+        "[target]",
+        "Lists the backups, oldest first.\n\n\
+         On a machine from `etcdd init`, the default target is that of its cluster.",
+        if_backup(backup::list),
+    )
+    .examples(&["etcdctl backup list /mnt/backups/etcdd"]),
     Command::new(
         "prune",
         "<target>",
@@ -335,7 +341,8 @@ static BACKUP: [Command; 5] = [
         "save",
         "[target]",
         "Saves the changes since the last backup, or a full snapshot if one is needed.\n\n\
-         With --keep or --keep-for, it then deletes older backups.",
+         With --keep or --keep-for, it then deletes older backups.\n\
+         On a machine from `etcdd init`, the default target is that of its cluster.",
         if_backup(backup::save),
     )
     .examples(&["etcdctl backup save /mnt/backups/etcdd --keep-for 7d"])
@@ -344,7 +351,8 @@ static BACKUP: [Command; 5] = [
         "verify",
         "[target]",
         "Restores a backup into a temporary member, and checks the hash of its keys.\n\n\
-         It needs etcdutl and etcdd next to this binary or in PATH, and space in TMPDIR.",
+         It needs etcdutl and etcdd next to this binary or in PATH, and space in TMPDIR.\n\
+         On a machine from `etcdd init`, the default target is that of its cluster.",
         if_backup(backup::verify),
     )
     .examples(&["etcdctl backup verify /mnt/backups/etcdd --identity-file etcdd-backups.key"])

@@ -1,4 +1,4 @@
-//! The `init`, `join`, `move` and `verify` subcommands.
+//! The `init`, `join`, `move`, `promote` and `verify` subcommands.
 //!
 //! The *machine directory* holds a machine's certificates, its credential and its member's
 //! configuration. `init`, `join` and `move` prepare that directory and start the member, and
@@ -13,6 +13,7 @@ mod force;
 mod init;
 mod join;
 mod launch;
+mod promote;
 mod relocate;
 mod restore;
 mod retry;
@@ -30,7 +31,7 @@ use self::context::SetupContext;
 
 static ROOT_COMMAND: CliCommand<ParsedArgs> = CliCommand::group("etcdd", "", &[]);
 
-static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
+static COMMANDS: [CliCommand<ParsedArgs>; 5] = [
     CliCommand::new(
         "init",
         "[-- --flag=value...]",
@@ -53,7 +54,7 @@ static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
          also moves that machine.",
         |flags| prepare_and_start(SetupContext::new(flags), join::run),
     )
-    .examples(&["etcdd join --token-file token"])
+    .examples(&["etcdd join --token-file token", "etcdd join --token-file token --standby"])
     .flags(&join::FLAGS),
     CliCommand::new(
         "move",
@@ -66,6 +67,16 @@ static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
     )
     .examples(&["etcdd move --address 10.0.0.9"])
     .flags(&relocate::FLAGS),
+    CliCommand::new(
+        "promote",
+        "",
+        "Makes this standby the only voter after the voters' site is lost, and starts its member.\n\n\
+         Writes that the standby has not received are lost. Stop the member first if systemd\n\
+         does not run it. A repeated command only starts the member.",
+        |flags| prepare_and_start(SetupContext::existing(flags), promote::run),
+    )
+    .examples(&["etcdd promote"])
+    .flags(&[context::DIR, context::START]),
     CliCommand::new(
         "verify",
         "",

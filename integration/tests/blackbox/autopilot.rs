@@ -18,6 +18,7 @@ mod revocation;
 mod rotation;
 mod settings;
 mod setup;
+mod standby;
 mod tokens;
 mod writers;
 

@@ -22,6 +22,8 @@ tests:
       - { series: 'etcdd_backup_chain_broken{job="broken",instance="a"}', values: 1+0x40 }
       - { series: 'etcdd_backup_blocked{job="good",reason="hold"}', values: 0+0x40 }
       - { series: 'etcdd_backup_blocked{job="cloned",reason="second_writer"}', values: 1+0x40 }
+      - { series: 'etcdd_standby_lag_seconds{job="good",instance="c"}', values: 1+0x40 }
+      - { series: 'etcdd_standby_lag_seconds{job="partitioned",instance="c"}', values: 0+60x40 }
       - { series: 'etcdd_timeline_conflicts{job="good",instance="a"}', values: 0+0x40 }
       - { series: 'etcdd_timeline_conflicts{job="split",instance="a"}', values: 2+0x40 }
       - { series: 'etcdd_certificates_expiring{job="good",kind="user"}', values: 0+0x40 }
@@ -51,6 +53,7 @@ tests:
           - { labels: '{alertname="etcddBackupMissing",job="none"}', value: 1 }
           - { labels: '{alertname="etcddBackupChainBroken",job="broken"}', value: 1 }
           - { labels: '{alertname="etcddBackupBlocked",job="cloned"}', value: 1 }
+          - { labels: '{alertname="etcddStandbyLagging",job="partitioned"}', value: 1 }
           - { labels: '{alertname="etcddSplitBrain",job="split"}', value: 1 }
           - { labels: '{alertname="etcddCertificateExpiring",job="expiring"}', value: 1 }
           - { labels: '{alertname="etcddAuditRecordsDropped",job="full"}', value: 1 }

@@ -7,6 +7,7 @@ mod transcript;
 use self::machines::Machines;
 
 const RUNBOOK: &str = "operations/disaster-recovery.md";
+const STANDBY: &str = "operations/standby.md";
 const MEMBERS: &str = "operations/members.md";
 
 const WRITE_KEYS: &str = "etcdctl put /app/color blue && etcdctl put /app/size 10";
@@ -126,4 +127,28 @@ fn every_section_of_the_runbook_has_a_test() {
     for step in transcript::steps(RUNBOOK) {
         assert!(include_str!("docs.rs").contains(&format!("\"{}\"", step.heading)), "{step:?}");
     }
+}
+
+#[test]
+fn a_standby_is_promoted_and_the_first_site_returns_twice() {
+    let mut machines = Machines::new();
+    machines.run("m1", "install -d -o etcdd /mnt/backups");
+    machines.run("m1", "etcdd init --voters=1 -- --backup-target=/mnt/backups");
+    machines.run("m1", WRITE_KEYS);
+    machines.follow_section(STANDBY, "Add a standby");
+    machines.run("m3", CHECK_KEYS);
+    machines.run("m1", "ip link set eth0 down && etcdctl put /app/color lost");
+    machines.follow_section(STANDBY, "Promote the standby");
+    machines.run("m1", "ip link set eth0 up");
+    machines.run("m3", "until (etcdctl doctor || true) | grep split-brain; do sleep 1; done");
+    machines.follow_section(STANDBY, "Return to the first site");
+    machines.run("m3", "until etcdctl get /app/color; do sleep 1; done");
+
+    machines.run("m1", "systemctl stop etcdd");
+    machines.run("m3", "etcdd promote && etcdctl put /app/again 1");
+    machines.follow_section(STANDBY, "Return to the first site");
+    machines.run("m3", "until etcdctl get /app/color; do sleep 1; done");
+    machines.follow_section(STANDBY, "Replace the lost CAs");
+    machines.run("m1", CHECK_KEYS);
+    machines.run("m1", "etcdctl get /app/again | grep 1 && etcdctl backup verify");
 }

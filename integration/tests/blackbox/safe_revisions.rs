@@ -135,9 +135,6 @@ fn join_raises_the_revision_of_a_lagging_read_replica() {
     (0..3).for_each(|_| drop(voter.etcdctl().run(&["put", "lost", "value"])));
     let seen = revision(&voter.etcdctl());
     voter.process = None;
-    for key in ["ca.key", "peer-ca.key"] {
-        std::fs::copy(voter.file(key), replica.file(key)).unwrap();
-    }
     replica.spawn(&["join", "--", FORCE]).wait_for("member/before-force.db, for `etcdctl rollback");
     replica.wait_for(READY_LINE);
     check_cache_is_dropped(&replica.etcdctl(), seen);

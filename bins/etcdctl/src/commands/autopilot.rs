@@ -145,6 +145,7 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
         let role = match member {
             MemberStatus { is_leader: true, .. } => "leader",
             MemberStatus { is_voter: true, .. } => "voter",
+            _ if registry.standbys.contains(&member.id) => "standby",
             _ => "replica",
         };
         let state = match member {

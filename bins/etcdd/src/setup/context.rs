@@ -36,6 +36,11 @@ pub(super) const NAME: Flag =
     Flag::new("name", FlagType::String, "name of the member; if empty, the host name");
 pub(super) const PORT: Flag =
     Flag::new("port", FlagType::Int, "port for clients; peers use the next one").default("2379");
+pub(super) const STANDBY: Flag = Flag::new(
+    "standby",
+    FlagType::Bool,
+    "be a read replica in another region, which only `etcdd promote` makes a voter",
+);
 pub(super) const START: Flag = Flag::new(
     "start",
     FlagType::Bool,
@@ -74,6 +79,9 @@ impl<'a> SetupContext<'a> {
                 .into_iter()
                 .chain(flags.strings(TLS_SAN.name).to_vec());
             ctx.extra_flags.insert(TLS_SAN.name.into(), Vec::from_iter(list).join(","));
+        }
+        if flags.has(STANDBY.name) && flags.is_set(STANDBY.name) {
+            ctx.extra_flags.insert(STANDBY.name.into(), flags.bool(STANDBY.name).to_string());
         }
         if flags.is_set("token-file") && flags.string("token-file").is_empty() {
             return Err("--token-file is empty".to_owned());
@@ -203,6 +211,13 @@ impl<'a> SetupContext<'a> {
             credential.name,
             path.display()
         ))
+    }
+
+    /// Changes one flag in the saved configuration.
+    pub(super) fn save_flag(&self, name: &str, value: &str) -> Result<(), String> {
+        let mut flags = self.loader.stored_flags()?;
+        flags.insert(name.to_owned(), value.to_owned());
+        self.loader.write(&flags)
     }
 
     /// Fails if one of `flags` differs from the saved configuration.

@@ -6,6 +6,7 @@
 //! configuration.
 
 use autopilot::{Pilot, certificates, enrolment, lineage};
+use urls::Url;
 
 use super::context::{self, SetupContext, print_line};
 use super::launch;
@@ -45,17 +46,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !ctx.has_data() {
         return Err(format!("--{FLAG} needs this member's data; or restore a backup"));
     }
-    // The only voter must have the CA keys.
-    if !directory.can_sign() {
-        return Err(certificates::KEYS_MISSING.into());
-    }
     let runs_member_in_process =
         ctx.flags.bool(context::START.name) && !launch::has_systemd_unit(ctx);
-    // Do not force a new cluster while a known peer still has a quorum.
-    if let Ok((url, info)) =
-        enrolment::find_cluster(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
-        && info.has_quorum
-    {
+    if let Some(url) = working_peer(ctx).await? {
         // Mark the flag as used. Otherwise a container would keep rerunning this command, and at
         // the next outage it would force a new cluster from stale data.
         if runs_member_in_process && context::bind_ports(&credential).is_ok() {
@@ -64,10 +57,32 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         return Err(format!("the cluster still works at {url}; omit --{FLAG}"));
     }
     let mut other_flags = ctx.extra_flags.clone();
-    let overrides = [(FLAG.into(), "true".into())].into();
     other_flags.remove(FLAG);
     ctx.check_saved(&other_flags)?;
-    let mut config = ctx.loader.config_with(&overrides)?;
+    let record_use = async |_: &Pilot| {
+        if runs_member_in_process {
+            directory.set(FORCE_USED_MARKER, Some(FLAG))?;
+        }
+        Ok(())
+    };
+    force(ctx, record_use).await
+}
+
+/// Returns the URL of a known peer that still has a quorum. No cluster may be forced then.
+pub(super) async fn working_peer(ctx: &SetupContext<'_>) -> Result<Option<Url>, String> {
+    let fingerprints = ctx.directory.ca_state()?.fingerprints();
+    let found = enrolment::find_cluster(&ctx.directory.peers()?, &fingerprints).await;
+    Ok(found.ok().filter(|(_, info)| info.has_quorum).map(|(url, _)| url))
+}
+
+/// Makes this machine's member the only voter. Until `last_step` has succeeded, the forced start
+/// counts as interrupted.
+pub(super) async fn force(
+    ctx: &SetupContext<'_>,
+    last_step: impl AsyncFnOnce(&Pilot) -> Result<(), String>,
+) -> Result<(), String> {
+    let directory = &ctx.directory;
+    let mut config = ctx.loader.config_with(&[(FLAG.into(), "true".into())].into())?;
     // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
     // updated below, it would treat the other machines as removed by an operator.
     let settings = &mut config.autopilot;
@@ -78,7 +93,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     // The forced start counts as interrupted until `finish_force` is called below.
     config.recovery.force_has_more_steps = true;
     launch::stop_unit(ctx)?;
-    context::bind_ports(&credential)?;
+    context::bind_ports(&directory.credential()?)
+        .map_err(|reason| format!("stop the member first: {reason}"))?;
     let member = launch::start_in_process(config.clone()).await?;
     let pilot = Pilot::new(member.host(), &config);
     let own_id = member.host().identity().node.0;
@@ -94,9 +110,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     });
     updated.await.map_err(|status| status.message().to_owned())?;
 
-    if runs_member_in_process {
-        directory.set(FORCE_USED_MARKER, Some(FLAG))?;
-    }
+    let has_new_cas = certificates::replace_lost_cas(&pilot, directory);
+    let has_new_cas = has_new_cas.map_err(|status| status.message().to_owned())?;
+    last_step(&pilot).await?;
     pilot.finish_force().map_err(|error| error.to_string())?;
     // A timeline identifies one history of the cluster. Data from older releases has none, so other
     // machines cannot compare their history with this one.
@@ -107,6 +123,13 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         );
     }
     print_consequences(&pilot);
+    if has_new_cas {
+        eprintln!(
+            "This machine lacks the CA keys, so it has created new CAs. The old certificates keep \
+             working. Give each client the new CA with `etcdctl cert issue --renew`, and then run \
+             `etcdctl ca reissue` and `etcdctl ca finish`."
+        );
+    }
     member.stop().await.map_err(|error| error.to_string())?;
     print_line(
         "This member is the only voter. The others join when their data directories are empty.",

@@ -22,13 +22,14 @@ use super::launch;
 use super::relocate::{self, MoveQuorum};
 use super::retry::retry_until;
 
-pub(super) static FLAGS: [Flag; 10] = [
+pub(super) static FLAGS: [Flag; 11] = [
     context::ADDRESS,
     context::DATA_DIR,
     context::DIR,
     context::NAME,
     context::PORT,
     Flag::new("replace", FlagType::Bool, "remove a stopped machine that has the same name"),
+    context::STANDBY,
     context::START,
     context::TIMEOUT,
     context::TLS_SAN,
@@ -44,7 +45,11 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let deadline = Instant::now() + ctx.flags.duration("timeout");
     let token_file = Path::new(ctx.flags.string("token-file"));
     let is_set_up = ctx.config_path().exists();
+    let has_new_role = is_set_up && change_role(ctx)?;
     if is_set_up && ctx.arguments.is_empty() && !token_file.exists() {
+        if has_new_role {
+            return launch::verify_if_new(ctx);
+        }
         return launch::verify_if_new(ctx).and_then(|()| ctx.report_already_set_up());
     }
     let token: JoinToken = match (&ctx.arguments[..], ctx.flags.is_set("token-file")) {
@@ -105,6 +110,23 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     }
     ctx.check_no_data()?;
     enroll(ctx, &token, deadline).await
+}
+
+/// Saves `--standby` if it differs from the machine's configuration, and stops the member, which
+/// must restart. Returns whether it differs.
+fn change_role(ctx: &SetupContext<'_>) -> Result<bool, String> {
+    let name = context::STANDBY.name;
+    let is_standby = ctx.flags.bool(name);
+    if !ctx.flags.is_set(name) || ctx.loader.stored_config()?.cluster.is_standby == is_standby {
+        return Ok(false);
+    }
+    ctx.save_flag(name, &is_standby.to_string())?;
+    launch::stop_unit(ctx)?;
+    print_line(match is_standby {
+        true => "This machine is a standby. If it votes, it does so until others can replace it.",
+        false => "This machine is no longer a standby.",
+    })
+    .map(|()| true)
 }
 
 /// Returns the machine's credential with the new `--address`, if the command requests a change of
@@ -186,11 +208,14 @@ async fn enroll(
         .map_err(join_error)?;
     ctx.loader.write(&flags)?;
     launch::verify_if_new(ctx)?;
+    let is_standby = config.cluster.is_standby;
     print_line(&format!(
-        "This machine joins as {} at {}. `etcdctl autopilot status` shows when it votes.",
-        credential.name, flags["advertise-client-urls"]
+        "This machine joins as {} at {}. `etcdctl autopilot status` shows when it {}.",
+        credential.name,
+        flags["advertise-client-urls"],
+        if is_standby { "is a standby" } else { "votes" }
     ))?;
-    if response.peers.len() == 2 && response.voters > 1 {
+    if response.peers.len() == 2 && response.voters > 1 && !is_standby {
         print_line("Two voters tolerate no failure, so join a third machine soon.")?;
     }
     Ok(())

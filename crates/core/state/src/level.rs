@@ -25,7 +25,8 @@
 //!  12   shared settings and CA rotation in the registry; deleting a user revokes its certificates
 //!  13   the ledger of backup identities and corruptions (`records/backups.rs`);
 //!       a machine that has missed a CA rotation needs a token
-//!  14   backups form a tree, and the ledger has longer random parts in their identities
+//!  14   backups form a tree, and the ledger has longer random parts in their identities;
+//!       the registry lists the standbys
 //! ```
 //!
 //! The level is sent and stored as a suffix of the cluster version: `3.7.0+1`. The first release
@@ -87,6 +88,9 @@ impl Level {
     /// The level from which backups are saved in the format in which they form a tree.
     pub const BACKUP_TREE: Self = Self(14);
 
+    /// The level from which the registry lists the standbys.
+    pub const STANDBYS: Self = Self(14);
+
     /// The level of a state that was restored or converted from etcd. It is the lowest that
     /// supports users.
     pub(crate) const LOADED: Self = Self(2);
@@ -99,7 +103,7 @@ impl Level {
 
     /// Lists the features that the higher levels add, as text for an operator.
     pub fn later_features(self) -> impl Iterator<Item = &'static str> {
-        const FEATURES: [(u16, &str); 14] = [
+        const FEATURES: [(u16, &str); 15] = [
             (2, "users and roles"),
             (3, "downgrades"),
             (4, "keys above 32,493 bytes"),
@@ -114,6 +118,7 @@ impl Level {
             (13, "the detection of a second writer in the backup target"),
             (13, "the lockout of machines that have missed a CA rotation"),
             (14, "incremental backups"),
+            (14, "standbys"),
         ];
         FEATURES.into_iter().filter(move |(level, _)| *level > self.0).map(|(_, feature)| feature)
     }

@@ -12,6 +12,10 @@
 //! Users switch first, because a client receives the new CA together with its new certificate. So
 //! each client is updated only once, and trusts the new CA before any server presents a certificate
 //! from it.
+//!
+//! If the keys of the trusted CAs are lost with the voters' site, the survivor starts a rotation
+//! without them. The next CAs then sign everything, but in `Trusting`, each machine keeps the
+//! certificates that it has.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -62,6 +66,9 @@ pub struct CaState {
     /// certificates from the new CAs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_reissued: bool,
+    /// The trusted CAs whose keys are lost. If there are any, they include `current`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<CaPair>,
 }
 
 /// The phases of a CA rotation.
@@ -82,6 +89,13 @@ impl CaState {
     #[must_use]
     pub fn start_rotation(&self, next: CaPair) -> Self {
         Self { next: Some(next), ..self.next_version(RotationPhase::Trusting) }
+    }
+
+    /// Returns the state that starts a rotation to the `next` CAs, after the keys of all trusted
+    /// CAs were lost.
+    #[must_use]
+    pub fn replace_lost(&self, next: CaPair) -> Self {
+        Self { lost: self.trusted().cloned().collect(), ..self.start_rotation(next) }
     }
 
     /// Returns the state in which machines switch to the new CAs.
@@ -105,7 +119,9 @@ impl CaState {
             if self.phase == RotationPhase::Reissuing {
                 mem::swap(&mut retiring, &mut state.current);
             }
-            state.retired.push(retiring.map(|chain| bundle::first(&chain)));
+            let lost = mem::take(&mut state.lost).into_iter().filter(|it| *it != self.current);
+            let retiring = lost.chain([retiring]);
+            state.retired.extend(retiring.map(|pair| pair.map(|chain| bundle::first(&chain))));
         }
         state.retired.drain(..state.retired.len().saturating_sub(RETIRED_MAX));
         state
@@ -114,7 +130,8 @@ impl CaState {
     /// Returns the CAs that sign machine certificates.
     #[must_use]
     pub fn machine_signers(&self) -> &CaPair {
-        if self.phase == RotationPhase::Reissuing { self.newest() } else { &self.current }
+        let has_switched = self.phase == RotationPhase::Reissuing || !self.lost.is_empty();
+        if has_switched { self.newest() } else { &self.current }
     }
 
     /// Returns the new CAs during a rotation, and otherwise the current ones.
@@ -125,7 +142,8 @@ impl CaState {
 
     /// Returns the CAs that members trust.
     pub fn trusted(&self) -> impl Iterator<Item = &CaPair> {
-        [&self.current].into_iter().chain(&self.next)
+        let lost = self.lost.iter().filter(|pair| **pair != self.current);
+        [&self.current].into_iter().chain(&self.next).chain(lost)
     }
 
     /// Returns whether a rotation has retired a peer CA. From then on, a machine's credential alone

@@ -154,7 +154,7 @@ impl Keyring {
         let old_ca = bundle::first(&self.state.current[0]);
         let current = replaced.state.current;
         let phase = replaced.state.phase;
-        replaced.state = CaState { current, phase, next: None, ..self.state };
+        replaced.state = CaState { current, phase, next: None, lost: Vec::new(), ..self.state };
         // Do not retire the old CA if the new one only extends its validity with the same key.
         if bundle::parse(&old_ca)
             .iter()
@@ -174,10 +174,12 @@ impl Keyring {
         Self { keys: [clients, signers.iter().map(|signer| &*signer.peers.key).collect()], ..self }
     }
 
-    /// Returns whether the keyring has a key for each trusted CA.
+    /// Returns whether the keyring has a key for each trusted CA, except the lost ones.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.state.trusted().all(|pair| self.signers(pair).is_ok())
+        self.state
+            .trusted()
+            .all(|pair| self.state.lost.contains(pair) || self.signers(pair).is_ok())
     }
 
     /// Signs the certificates of a machine. The result includes the CA keys.

@@ -18,7 +18,7 @@ use urls::Url;
 
 use crate::bundle;
 use crate::ca::{PrivateKey, lifetime_of};
-use crate::ca_state::CaPair;
+use crate::ca_state::{CaPair, CaState, RotationPhase};
 use crate::environment::{Variables, write_variables};
 use crate::error::Error;
 use crate::files::{read, read_if_present, remove, write};
@@ -178,6 +178,13 @@ impl MachineDir {
         // has both.
         self.write_state(&state)?;
         issued.keys.as_ref().map_or_else(|| self.delete_keys(), |keys| self.merge_keys(keys))?;
+        let names = |it: ParsedCertificate| (it.names().hosts, it.names().addresses);
+        let new_server = bundle::parse(&issued.certificates[0]).into_iter().next();
+        if self.lost_issuers(&state, SystemTime::now()).is_some()
+            && new_server.map(names) == self.certificate(Self::SERVER).map(names)
+        {
+            return Ok(());
+        }
         for (index, name) in Self::CERTIFICATES.into_iter().enumerate() {
             self.set(
                 name,
@@ -209,6 +216,33 @@ impl MachineDir {
         })
     }
 
+    /// Returns the CAs that have issued this machine's certificates, or that will issue the next
+    /// ones.
+    #[must_use]
+    pub fn issuers<'a>(&self, state: &'a CaState) -> &'a CaPair {
+        self.lost_issuers(state, SystemTime::now()).unwrap_or(state.machine_signers())
+    }
+
+    /// Returns the lost CAs whose certificates this machine keeps, because clients may not trust
+    /// the new CA yet. It does so until the reissue step, or the last tenth of their life.
+    fn lost_issuers<'a>(&self, state: &'a CaState, now: SystemTime) -> Option<&'a CaPair> {
+        let is_usable = |name: &&str| {
+            self.intact_certificate(name).is_some_and(|certificate| {
+                let [start, end] = certificate.validity();
+                (start..end - lifetime_of(&certificate) / 10).contains(&now)
+            })
+        };
+        let issuers = state.lost.iter().find(|pair| self.is_certified_by(pair))?;
+        (state.phase == RotationPhase::Trusting && Self::CERTIFICATES.iter().all(is_usable))
+            .then_some(issuers)
+    }
+
+    /// Returns the certificate in one of the machine's files, if the file also has its key.
+    fn intact_certificate(&self, name: &str) -> Option<ParsedCertificate> {
+        let text = self.read_best_effort(name);
+        self.certificate(name).filter(|it| PrivateKey::for_certificate(it, &text).is_some())
+    }
+
     /// Returns the SANs of the server certificate, except the loopback ones.
     #[must_use]
     pub fn sans(&self) -> BTreeSet<String> {
@@ -227,10 +261,10 @@ impl MachineDir {
         profile: &CertificateProfile,
         now: SystemTime,
     ) -> Option<&'static str> {
-        for name in Self::CERTIFICATES {
-            let has_key =
-                |it: &_| PrivateKey::for_certificate(it, &self.read_best_effort(name)).is_some();
-            let Some(certificate) = self.certificate(name).filter(has_key) else {
+        let Ok(state) = self.ca_state() else { return Some("the certificate of a CA is missing") };
+        let lost_issuers = self.lost_issuers(&state, now);
+        for name in Self::CERTIFICATES.into_iter().filter(|_| lost_issuers.is_none()) {
+            let Some(certificate) = self.intact_certificate(name) else {
                 return Some("one is damaged");
             };
             let [start, end] = certificate.validity();
@@ -242,8 +276,8 @@ impl MachineDir {
                 return Some("half of their life is over");
             }
         }
-        let Ok(state) = self.ca_state() else { return Some("the certificate of a CA is missing") };
-        if !self.is_certified_by(state.machine_signers()) {
+        let issuers = lost_issuers.unwrap_or(state.machine_signers());
+        if !self.is_certified_by(issuers) {
             return Some("they are from another CA");
         }
         let required_sans = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
@@ -252,9 +286,7 @@ impl MachineDir {
         // does not.
         let peer_address_error = || {
             let host = self.credential().ok()?.host().ok()?;
-            self.certificate(Self::PEER)?
-                .verify(&bundle::parse(&state.machine_signers()[1]), Some(&host))
-                .err()
+            self.certificate(Self::PEER)?.verify(&bundle::parse(&issuers[1]), Some(&host)).err()
         };
         (required_sans.ne(&self.sans()) || peer_address_error().is_some())
             .then_some("they have other SANs")

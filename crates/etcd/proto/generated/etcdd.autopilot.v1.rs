@@ -71,6 +71,9 @@ pub struct Registry {
         ::prost::alloc::string::String,
         i64,
     >,
+    /// The IDs of the members with `--standby`, which the autopilot keeps while they are unreachable.
+    #[prost(uint64, repeated, tag = "19")]
+    pub standbys: ::prost::alloc::vec::Vec<u64>,
 }
 /// A join token.
 #[non_exhaustive]

@@ -108,6 +108,7 @@ impl Registry {
             replaced: Vec::new(),
             replaced_urls: BTreeMap::new(),
             drained: Vec::new(),
+            standbys: Vec::new(),
             history: String::new(),
             restored_from: origin.clone(),
             ..self.clone()

@@ -21,4 +21,4 @@ pub use error::BackupTaskError;
 pub use restore::{
     check_flags, has_backup, must_restore, restore, restore_point, was_restored_before,
 };
-pub use target::{is_snapshot, open, open_to_restore, retire_replaced};
+pub use target::{is_snapshot, open, open_to_restore, retire_for_promotion, retire_replaced};

@@ -121,7 +121,9 @@ impl Autopilot for Pilot {
         let expires = unix_time_after(parse_lifetime(request.life_seconds)?);
         let stored = message!(pb::Token { hash: pki::hash(&secret), expires: expires });
         let created = self.update_registry(|registry, members| {
-            let ca_fingerprint = self.ca_state()?.fingerprint().map_err(Status::internal)?;
+            let [_, peer_ca] = self.machine_dir()?.issuers(&self.ca_state()?).clone();
+            let ca_fingerprint = pki::CertificateAuthority::fingerprint(&peer_ca);
+            let ca_fingerprint = ca_fingerprint.map_err(Status::internal)?;
             machines::apply_removals(registry, members);
             registry.tokens.push(stored.clone());
             check_registry_size(registry)?;

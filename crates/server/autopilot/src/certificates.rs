@@ -21,7 +21,7 @@ use crate::pilot::{Pilot, profile, recorded_ca_state};
 use crate::{first_token, lockout, machines, settings};
 
 /// The error message for a machine that cannot get the CA keys from any running machine.
-pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
+const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
      them, copy ca.key and peer-ca.key from a former voter, or restore an encrypted backup";
 
 /// The longest time between two checks of the certificates. The certificates are polled, rather
@@ -66,10 +66,9 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             let persist_result =
                 with_leader.map_or(Ok(()), |pilot| persist_cluster_info(pilot, &directory));
             let revoked = revoked_serials(pilot, must_poll.then_some(&directory)).await;
-            let renew_result = match has_revoked_certificate(&directory, &revoked) {
-                // The logged reason means that one of the certificates is revoked.
-                true => renew(&directory, config, "one is revoked").await,
-                false => renew_if_due(&directory, config).await,
+            let renew_result = match revoked_certificate(&directory, &revoked) {
+                Some(name) => replace_revoked(&directory, config, name).await,
+                None => renew_if_due(&directory, config).await,
             };
             if let Some(pilot) = with_leader {
                 machines::link_to_member(pilot, &directory.credential()?).await?;
@@ -108,6 +107,20 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             None => sleep(CHECK_INTERVAL).await,
         }
     }
+}
+
+/// Gives the only voter of a forced cluster new CAs, unless it has the keys of the trusted ones.
+/// Returns whether it has created them. The member need not run with the autopilot.
+///
+/// # Errors
+///
+/// Returns an error if the machine's files cannot be written.
+pub fn replace_lost_cas(pilot: &Pilot, directory: &MachineDir) -> Result<bool, Status> {
+    if let Some(recorded) = recorded_ca_state(&pilot.registry_and_members().0) {
+        directory.advance_ca_state(&recorded).map_err(Status::internal)?;
+    }
+    // Once it runs with the autopilot, the member copies the new state to the registry.
+    directory.replace_lost_cas().map_err(Status::internal)
 }
 
 /// Deletes the CA keys from a machine whose member was permanently removed. The keys are deleted
@@ -197,13 +210,30 @@ async fn revoked_serials(pilot: Option<&Pilot>, directory: Option<&MachineDir>) 
     revoked
 }
 
-/// Returns whether an operator has revoked one of this machine's certificates by serial number.
-fn has_revoked_certificate(directory: &MachineDir, revoked: &[String]) -> bool {
-    let serials = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
+/// Returns the file of a certificate of this machine that an operator has revoked by serial number.
+fn revoked_certificate(directory: &MachineDir, revoked: &[String]) -> Option<&'static str> {
+    let is_revoked =
+        |name: &&str| directory.certificate(name).is_some_and(|it| revoked.contains(&it.serial()));
     // Unless serial numbers are unique per certificate, a renewed certificate would get the same
     // revoked number, so a renewal would not help.
-    directory.cache().has_unique_serials
-        && serials.iter().flatten().any(|serial| revoked.contains(serial))
+    MachineDir::CERTIFICATES
+        .into_iter()
+        .find(is_revoked)
+        .filter(|_| directory.cache().has_unique_serials)
+}
+
+/// Renews the certificates, because the one in the file `name` is revoked.
+async fn replace_revoked(
+    directory: &MachineDir,
+    config: &Config,
+    name: &str,
+) -> Result<(), EnrolmentError> {
+    // A renewal would keep intact certificates from lost CAs.
+    let state = directory.ca_state()?;
+    if directory.issuers(&state) != state.machine_signers() {
+        directory.set(name, None)?;
+    }
+    renew(directory, config, "one is revoked").await
 }
 
 /// Requests new certificates from another machine. The response also determines whether this

@@ -189,7 +189,9 @@ pub async fn find_cluster(
     };
     matching
         .into_iter()
-        .max_by_key(|(_, info)| info.has_quorum)
+        .max_by_key(|(_, info)| {
+            (info.has_quorum, fingerprints.iter().any(|it| info.is_pinned_by(it)))
+        })
         .ok_or_else(|| make_error(failures.join("; ")))
 }
 
@@ -384,7 +386,7 @@ async fn cluster_info(pilot: &Pilot) -> Result<PublicClusterInfo, Status> {
     let has_quorum = pilot.has_quorum().await;
     let ca_state = pilot.ca_state()?;
     // The pair consists of the client CA and the peer CA.
-    let peer_ca = ca_state.machine_signers()[1].clone();
+    let peer_ca = pilot.machine_dir()?.issuers(&ca_state)[1].clone();
     let fingerprints = ca_state.fingerprints();
     let lineage = Lineage::of(pilot);
     let revoked_serials = machines::revoked_serials(pilot);

@@ -75,6 +75,7 @@ pub mod reachability;
 mod revocation;
 mod rotation;
 pub mod settings;
+pub mod standby;
 mod users;
 
 pub use backup_secrets::BackupSecrets;

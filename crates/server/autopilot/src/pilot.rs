@@ -65,6 +65,8 @@ pub struct TlsListeners {
 /// The autopilot's in-memory state, which is lost when the member stops.
 pub(crate) struct RuntimeState {
     pub(crate) started: Instant,
+    /// On a standby, the last time at which it had every acknowledged write, or its start.
+    pub(crate) caught_up_at: Mutex<Instant>,
     pub(crate) timelines: TimelineState,
     /// The public keys of the peer certificates that this member has used.
     pub(crate) peer_keys: Mutex<BTreeSet<String>>,
@@ -98,6 +100,7 @@ impl Pilot {
         let started = Instant::now();
         let runtime = Arc::new(RuntimeState {
             started,
+            caught_up_at: Mutex::new(started),
             timelines,
             peer_keys,
             machine_hash,
@@ -141,6 +144,14 @@ impl Pilot {
     pub fn saved_history(&self) -> Option<std::path::PathBuf> {
         Some(datadir::etcd::history_file(&self.config.storage.data_dir))
             .filter(|file| file.exists())
+    }
+
+    /// Returns the revision that the data had before its last forced start or restore.
+    #[must_use]
+    pub fn forked_revision(&self) -> i64 {
+        let state = self.keyspace.data.published();
+        let fork = state.timeline().ancestors.first();
+        fork.map_or(state.snapshot.revision().0, |fork| fork.revision)
     }
 
     /// Returns the time since this member first saw this version of the registry.

@@ -61,6 +61,9 @@ pub(crate) async fn rotate(
         (Step::Reissue, RotationPhase::Trusting) | (Step::Finish, RotationPhase::Reissuing) => {
             advance(pilot, state, request).await?
         }
+        (Step::Abort, RotationPhase::Trusting) if !state.lost.is_empty() => {
+            return reject("the keys of the old CAs are lost, so this rotation must finish");
+        }
         (Step::Abort, RotationPhase::Trusting) => {
             abort(pilot, state, request).await?;
             notes.push("The old CAs stay in use, so a leaked CA key still grants access.".into());
@@ -359,7 +362,10 @@ fn pending_work(state: &CaState, member: &Member, report: &MemberReport) -> Opti
         Some("lacks the new keys; if no voter has them, run `etcdctl ca abort`")
     } else if state.phase == RotationPhase::Reissuing && !report.uses_newest_cas {
         Some("has not renewed its certificates; see its log")
-    } else if state.phase == RotationPhase::Trusting && report.uses_newest_cas {
+    } else if state.phase == RotationPhase::Trusting
+        && report.uses_newest_cas
+        && state.lost.is_empty()
+    {
         Some("has not switched back to certificates from the old CAs; see its log")
     } else {
         None

@@ -40,6 +40,9 @@ pub struct ClusterConfig {
     pub learners_max: usize,
     /// `--learner-serves`: whether this member serves all client calls while it is a learner.
     pub learner_serves: bool,
+    /// `--standby`: whether this member is a read replica for the loss of the voters' site. It
+    /// implies `--learner-serves`.
+    pub is_standby: bool,
     /// `--auto-promote-learners`: whether the leader promotes learners that have caught up.
     pub auto_promote_learners: bool,
     /// `--strict-reconfig-check`
@@ -76,7 +79,8 @@ impl ClusterConfig {
             discovery_client: discovery_client(settings)?,
             discovery_insecure_transport: settings.bool("discovery-insecure-transport"),
             learners_max: learners_max(settings.int("max-learners"))?,
-            learner_serves: settings.bool("learner-serves"),
+            learner_serves: settings.bool("learner-serves") || settings.bool("standby"),
+            is_standby: settings.bool("standby"),
             auto_promote_learners: settings.bool("auto-promote-learners"),
             strict_reconfig_check: settings.bool("strict-reconfig-check"),
             allow_outdated_etcd: settings.bool("unsafe-allow-outdated-etcd"),

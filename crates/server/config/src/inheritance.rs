@@ -26,7 +26,7 @@ const MACHINE_LOCAL_FLAGS: &str = "advertise-client-urls audit-log-outputs \
     initial-cluster-state journal* key-file leader-priority learner-serves listen-client-urls \
     listen-peer-urls log-outputs log-rotation-config-json machine-dir memory-* name peer-cert-file \
     peer-client-* peer-key-file peer-skip-client-san-verification peer-trusted-ca-file raft-log \
-    root-password-file trusted-ca-file wal-dir";
+    root-password-file standby trusted-ca-file wal-dir";
 
 /// Returns whether other machines inherit this flag. A `listen-*` flag is inherited only if all of
 /// its URLs have a wildcard host.

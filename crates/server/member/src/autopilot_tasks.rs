@@ -88,6 +88,7 @@ impl AutopilotTasks {
             pilot.write_conflict_metrics(metrics);
             pilot.write_expiry_metrics(metrics);
             settings::write_metrics(&pilot, metrics);
+            autopilot::standby::write_metrics(&pilot, metrics);
         });
         api.with_autopilot(Arc::new(self.pilot.clone()))
     }
@@ -103,6 +104,7 @@ impl AutopilotTasks {
         handle.cluster().start_recording_changes();
         autopilot::listener_rules::apply_revocations(&self.pilot);
         self.tasks.spawn(autopilot::undo_own_drain(self.pilot.clone()));
+        self.tasks.spawn(autopilot::standby::maintain(self.pilot.clone()));
         #[cfg(feature = "backups")]
         self.tasks.spawn(self.schedule.clone().run(self.pilot.clone(), api.services_as_root()));
         if !ctx.config.autopilot.is_on {

@@ -50,6 +50,14 @@ groups:
           summary: The backup target has a second tip, refuses this cluster, or is not pruned.
           description: "`etcdctl doctor` shows the cause, and the command that ends it."
 
+      - alert: etcddStandbyLagging
+        expr: etcdd_standby_lag_seconds > 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A standby lags, so its promotion would lose the latest writes.
+          description: Check the network between the regions, and the standby's disk.
+
       - alert: etcddSplitBrain
         expr: max by (namespace, job) (etcdd_timeline_conflicts) > 0
         labels: { severity: critical }

@@ -110,6 +110,8 @@ pub struct Thresholds {
     pub quota_percent: u64,
     /// The round-trip time between members. The default is the member's heartbeat interval.
     pub round_trip_time: Option<Duration>,
+    /// The lag of a standby. The default of 30 seconds outlasts an election and a brief outage.
+    pub standby_lag: Duration,
     /// The fsync latency of the Raft log. The default is the member's heartbeat interval.
     pub sync_time: Option<Duration>,
 }
@@ -131,6 +133,7 @@ impl Default for Thresholds {
             prefix_bytes: 500_000_000,
             quota_percent: 80,
             round_trip_time: None,
+            standby_lag: Duration::from_secs(30),
             sync_time: None,
         }
     }
@@ -185,6 +188,7 @@ impl Thresholds {
             "prefix-size" => self.prefix_bytes = size()?,
             "quota-percent" => self.quota_percent = number()?,
             "round-trip-time" => self.round_trip_time = Some(duration()?),
+            "standby-lag" => self.standby_lag = duration()?,
             "sync-time" => self.sync_time = Some(duration()?),
             _ => return Err(ThresholdError::Name(name.to_owned())),
         }

@@ -178,6 +178,8 @@ checks! {
     AuditDropped "audit-dropped",
     /// A cluster with an autopilot has no scheduled backups.
     BackupUnscheduled "backup-unscheduled",
+    /// A standby has not been up to date for a while.
+    StandbyLagging "standby-lagging",
 }
 
 impl DoctorReport {

@@ -174,16 +174,17 @@ impl ActionPlanner<'_> {
     fn removal_candidates(&self) -> [Option<(&Member, ActionReason)>; 4] {
         let is_dead = |member: &&Member| self.health(member).is_dead;
         let learners = || self.all_members().filter(|member| member.is_learner);
+        let replicas = || learners().filter(|learner| !self.is_standby(learner));
         let has_spare =
             learners().filter(|learner| self.is_promotable(learner)).count() > self.vacancies();
         let dead = self.voters().find(is_dead).filter(|_| has_spare);
         [
             self.surplus_voter(),
             dead.map(|voter| (voter, ActionReason::DeadVoter)),
-            learners()
+            replicas()
                 .find(|learner| !self.is_wanted(learner))
                 .map(|learner| (learner, ActionReason::Unwanted)),
-            learners().find(is_dead).map(|learner| (learner, ActionReason::DeadReplica)),
+            replicas().find(is_dead).map(|learner| (learner, ActionReason::DeadReplica)),
         ]
     }
 
@@ -265,9 +266,13 @@ impl ActionPlanner<'_> {
     }
 
     /// Returns whether the registry's list of member names admits the member. A member that has
-    /// never started has no name yet, and counts as wanted.
+    /// never started has no name yet, and counts as wanted. A standby is not wanted as a voter.
     fn is_wanted(&self, member: &Member) -> bool {
-        member.name.is_empty() || self.registry.wants(&member.name)
+        (member.name.is_empty() || self.registry.wants(&member.name)) && !self.is_standby(member)
+    }
+
+    fn is_standby(&self, member: &Member) -> bool {
+        self.registry.standbys.contains(&member.id)
     }
 
     fn health(&self, member: &Member) -> MemberHealth {
@@ -300,7 +305,7 @@ mod tests {
     /// word for each member, starting with member 1. Its letters mean:
     /// - `v`: voter; `l`: learner
     /// - `s`: silent (unresponsive); `d`: dead; `c`: catching up from a snapshot
-    /// - `u`: unwanted; `r`: drained; `m`: manual (without the autopilot)
+    /// - `u`: unwanted; `r`: drained; `m`: manual (without the autopilot); `b`: standby
     /// - `p`: preferred (higher priority); `y`: yielding (declines leadership)
     fn planned_action(voters: u32, description: &str) -> String {
         let mut members = Members::default();
@@ -311,6 +316,7 @@ mod tests {
             let has = |letter: char| word.contains(letter);
             registry.names.extend((!has('u')).then(|| name.clone()));
             registry.drained.extend(has('r').then_some(id));
+            registry.standbys.extend(has('b').then_some(id));
             let member =
                 Member { id, name, is_learner: has('l'), peer_urls: vec![], client_urls: vec![] };
             members.current.insert(NodeId(id), member);
@@ -381,6 +387,11 @@ mod tests {
             (3, "vu v v v", "transfer 2"),
             (3, "v v vu", "wait"),
             (3, "v v vu l", "promote 4"),
+            (3, "v v lb", "wait"),
+            (3, "v v vd lb", "wait"),
+            (3, "v v v lbdu", "wait"),
+            (3, "v v vb l", "promote 4"),
+            (3, "v vb v v", "remove 2"),
             (3, "v v vp", "transfer 3"),
             (3, "v vc vp", "wait"),
             (3, "vr vc vp", "transfer 3"),

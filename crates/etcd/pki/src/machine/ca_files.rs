@@ -15,7 +15,7 @@ use crate::ca::PrivateKey;
 use crate::ca_state::CaState;
 use crate::error::Error;
 use crate::files::read;
-use crate::keyring::Keyring;
+use crate::keyring::{Keyring, SigningCas};
 
 impl MachineDir {
     /// Returns whether the machine has the CA keys.
@@ -80,6 +80,20 @@ impl MachineDir {
     pub fn add_keys(&self, keyring: &Keyring) -> Result<(), Error> {
         let _lock = self.lock()?;
         self.merge_keys(&keyring.keys)
+    }
+
+    /// Generates new CAs, and [starts a rotation](CaState::replace_lost) to them, unless the machine
+    /// has the keys of the trusted CAs. Returns whether it has generated them.
+    pub fn replace_lost_cas(&self) -> Result<bool, Error> {
+        let _lock = self.lock()?;
+        self.check_readable()?;
+        if self.keyring().is_ok_and(|keyring| keyring.is_complete()) {
+            return Ok(false);
+        }
+        let next = Keyring::from(SigningCas::generate(None)?);
+        let state = self.ca_state()?.replace_lost(next.state.current);
+        self.merge_keys(&next.keys)?;
+        self.write_state(&state).map(|()| true)
     }
 
     /// Writes the CA state and the files derived from it. `ca.json` comes last, so that an

@@ -9,6 +9,7 @@ use recovery::ledger::BackupLedger;
 use state::Level;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use super::BackupTaskError;
 use super::mounts;
@@ -60,6 +61,27 @@ pub async fn retire_replaced(
 ) -> Result<(), BackupTaskError> {
     let store = open(config)?;
     Ok(list(config, &store, &BackupLedger::default()).await?.retire_replaced(restored).await?)
+}
+
+/// Retires the tips that a promoted standby replaces in its cluster's target. Returns the revision
+/// of the target's last backup, or 0.
+///
+/// # Errors
+///
+/// Returns an error if the target fails, or does not respond within the request timeout.
+pub async fn retire_for_promotion(
+    pilot: &Pilot,
+    config: BackupConfig,
+) -> Result<i64, BackupTaskError> {
+    let time_limit = pilot.config.request_timeout();
+    let pilot = pilot.clone();
+    let retired = run_on_thread(async move || {
+        let store = open(&config)?;
+        let catalog = list(&config, &store, &BackupLedger::default()).await?;
+        catalog.retire_replaced(own_newest(&pilot, &catalog).await?.as_ref()).await?;
+        Ok(catalog.last_saved().await?.map_or(0, |backup| backup.revision))
+    });
+    timeout(time_limit, retired).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
 
 /// Returns the intact backup with the highest number. Fails like [`list`].

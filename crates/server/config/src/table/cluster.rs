@@ -82,6 +82,12 @@ pub(super) const RAFT: &[FlagDefinition] = &[
         "as a learner, be a read replica that serves all calls",
     ),
     flag(
+        "standby",
+        SettingType::Bool,
+        "false",
+        "be a read replica that the autopilot never promotes or removes, and report the lag",
+    ),
+    flag(
         "auto-promote-learners",
         SettingType::Bool,
         "false",

@@ -69,6 +69,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
             finding.advice += "; members can be added or removed only once the quorum is back";
         }
     }
+    check_standbys(&evidence.latest, thresholds, report);
     match &evidence.drained {
         Ok(ids) => {
             let members =
@@ -87,6 +88,27 @@ pub(super) fn quorum_lost_finding<'a>(urls: impl IntoIterator<Item = &'a String>
                   that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .with_advice(advice, status_command(urls))
+}
+
+fn check_standbys(latest: &ClusterSample, thresholds: &Thresholds, report: &mut DoctorReport) {
+    for (member, metrics) in latest.member_metrics() {
+        let Some(lag_s) = metrics.value("etcdd_standby_lag_seconds") else { continue };
+        let lag = format!(
+            "the standby {} lags by at most {}",
+            member.label(),
+            format_seconds(lag_s.ceil())
+        );
+        if lag_s <= thresholds.standby_lag.as_secs_f64() {
+            report.facts.push(lag);
+            continue;
+        }
+        let advice = "check the network between the regions, and the standby's disk; if the \
+                      voters' site is lost, run `etcdd promote` on the standby";
+        let summary = format!("the standby {} lags", member.label());
+        let finding = Finding::new(Check::StandbyLagging, Severity::Warning, summary);
+        let finding = finding.with_members([member]).with_evidence([lag]);
+        report.findings.push(finding.with_advice(advice, HEALTH_COMMAND));
+    }
 }
 
 fn check_quorum(evidence: &Evidence, report: &mut DoctorReport) {

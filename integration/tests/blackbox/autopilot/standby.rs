@@ -1,0 +1,99 @@
+//! Tests standbys: read replicas in another region, which an operator promotes without the CA keys.
+
+use std::fs;
+
+use harness::READY_LINE;
+use integration::{Etcdctl, Machine, WAIT_MAX, eventually};
+use tempfile::TempDir;
+
+use super::{check_fails, new_token, put_and_wait_for_backup, wait_for_line};
+use crate::doctor::Report;
+
+/// Starts a voter with these member flags, and a standby.
+fn voter_and_standby(flags: &[&str]) -> [Machine; 2] {
+    let [mut voter, mut standby] = ["a", "b"].map(Machine::new);
+    let token = voter.init(&[&["--"], flags].concat());
+    standby.spawn(&["join", &token, "--standby"]).wait_for(READY_LINE);
+    wait_for_line(&voter.etcdctl(), &["autopilot", "status"], &["standby"]);
+    [voter, standby]
+}
+
+fn can_write(etcdctl: &Etcdctl) {
+    eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "app/key", "value"]));
+}
+
+#[test]
+fn the_autopilot_neither_promotes_nor_removes_a_standby() {
+    let [voter, mut standby] = voter_and_standby(&["--autopilot-replace-after=1s"]);
+    standby.stop();
+    // The standby has been down for longer by the time that this replica is removed.
+    let mut replica = Machine::new("c");
+    let token = new_token(&voter.etcdctl());
+    replica.spawn(&["join", &token, "--", "--learner-serves"]).wait_for(READY_LINE);
+    replica.stop();
+    wait_for_line(&voter.etcdctl(), &["autopilot", "status"], &["may return"]);
+    wait_for_line(&voter.etcdctl(), &["autopilot", "status"], &["standby", "silent"]);
+    assert_eq!(voter.etcdctl().json(&["autopilot", "status"])["voters"], 1);
+}
+
+#[test]
+fn doctor_shows_the_lag_and_a_working_cluster_prevents_a_promotion() {
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    Report::wait_for(&standby.etcdctl(), &[], &["!standby-lagging"]);
+    standby.spawn(&["promote"]).wait_for("the cluster still works");
+    standby.spawn(&["join"]).wait_for(READY_LINE);
+    voter.stop();
+    let flags = ["--threshold=standby-lag=3s", "--command-timeout=5s"];
+    Report::wait_for(&standby.etcdctl(), &flags, &["standby-lagging"]);
+}
+
+#[test]
+fn old_clients_work_after_a_promotion_until_the_new_cas_replace_the_lost_ones() {
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    let old_client = voter.issue("app", &standby);
+    can_write(&old_client);
+    voter.stop();
+    let old_certificate = fs::read(standby.file("server.pem")).unwrap();
+    standby.spawn(&["promote"]).wait_for("The standby had reached revision 2.");
+    standby.wait_for(READY_LINE);
+    can_write(&old_client);
+    // A container reruns its command.
+    let revision = standby.etcdctl().json(&["get", "app/key"])["header"]["revision"].clone();
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    assert_eq!(standby.etcdctl().json(&["get", "app/key"])["header"]["revision"], revision);
+
+    let mut joined = ["c", "d"].map(Machine::new);
+    for machine in &mut joined {
+        machine.spawn(&["join", &new_token(&standby.etcdctl())]).wait_for(READY_LINE);
+    }
+    let etcdctl = standby.etcdctl();
+    wait_for_line(&etcdctl, &["autopilot", "status"], &["voters: 3, wanted: 3"]);
+    can_write(&old_client);
+    assert_eq!(fs::read(standby.file("server.pem")).unwrap(), old_certificate);
+    check_fails(&etcdctl, "ca abort", "are lost");
+    let new_client = standby.issue("new", &joined[0]);
+    can_write(&new_client);
+
+    for step in ["reissue", "finish"] {
+        eventually(WAIT_MAX, step, || etcdctl.try_run(&["ca", step, "--force"]));
+    }
+    can_write(&new_client.to(&[standby.url()]));
+    old_client.try_run(&["get", "app/key", "--command-timeout=2s"]).expect_err("its CA is retired");
+}
+
+#[test]
+fn a_promotion_retires_the_backups_that_are_ahead_of_the_standby() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [mut voter, mut standby] =
+        voter_and_standby(&["--backup-target", target, "--backup-interval=1s"]);
+    standby.stop();
+    let saved = put_and_wait_for_backup(&voter.etcdctl(), "lost", target);
+    voter.stop();
+    standby.spawn(&["promote"]).wait_for(&format!("the last backup has revision {saved}"));
+    standby.wait_for(READY_LINE);
+    let etcdctl = standby.etcdctl();
+    put_and_wait_for_backup(&etcdctl, "later", target);
+    assert!(etcdctl.run(&["backup", "verify", target]).contains("1 keys"));
+    assert!(etcdctl.run(&["backup", "list", target]).contains("retired tip"));
+}
