@@ -8,6 +8,7 @@
 //!              └──► Values   pods from a real kube-apiserver, or random bytes
 //! ```
 
+mod backups;
 mod comparison;
 mod deployment;
 mod endurance;
@@ -56,6 +57,8 @@ pub(super) enum ScaleRun {
     Memory,
     /// Three members for --minutes, with backups, rolling restarts and a replaced member.
     Long,
+    /// Three members with 150,000 pods, without backups and with one every ten seconds.
+    Backups,
     /// One member with 10 million pods in a cgroup of 4 GiB: a compaction, a backup, a kill and a
     /// second member.
     Large,
@@ -76,7 +79,7 @@ impl ScaleOptions {
             ValueKind::Incompressible => Values::random(self.value_bytes),
         };
         let pods = self.pods.unwrap_or(match run {
-            ScaleRun::Cluster | ScaleRun::Long => 150_000,
+            ScaleRun::Backups | ScaleRun::Cluster | ScaleRun::Long => 150_000,
             ScaleRun::Memory => 670_000,
             ScaleRun::Large => 10_000_000,
         });
@@ -98,6 +101,7 @@ impl ScaleOptions {
             }
             ScaleRun::Memory => comparison::run_memory(runner, contender, &workload),
             ScaleRun::Long => endurance::run_long(runner, contender, &workload, duration),
+            ScaleRun::Backups => backups::run(runner, contender, &workload),
             ScaleRun::Large => endurance::run_large(runner, contender, &workload),
         });
         Ok(runner.finish())

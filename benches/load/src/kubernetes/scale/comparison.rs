@@ -29,8 +29,8 @@ const RECEIVED_BYTES: &str = "etcd_network_peer_received_bytes_total";
 /// The steady-state results, with which other measurements are compared.
 pub(super) struct SteadyCost {
     compaction_seconds: f64,
-    cpu_seconds: f64,
-    p99_ms: f64,
+    pub(super) cpu_seconds: f64,
+    pub(super) p99_ms: f64,
     /// The p99 write latency before the compaction.
     pub(super) baseline_p99_ms: f64,
 }

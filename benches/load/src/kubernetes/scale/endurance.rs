@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use integration::{Etcdctl, JoinMode};
 use tempfile::TempDir;
 
+use super::backups::BACKUP_SAVED;
 use super::comparison::{measure_steady_state, step_metrics};
 use super::deployment::{Deployment, STEP_TIMEOUT};
 use super::traffic::{Traffic, Workload};
@@ -33,8 +34,6 @@ const PERIODS_PER_RESTART: u32 = PERIODS / 3;
 const RETAINED_PERIODS_MAX: u32 = 7;
 
 const LARGE_MEMORY_MIB: usize = 4 << 10;
-
-const BACKUP_SAVED: &str = "saved a backup";
 
 pub(super) fn run_long(
     runner: &mut Runner,
@@ -146,10 +145,13 @@ fn report_backups(
     period: Duration,
 ) -> Result<(), BenchError> {
     let mut times = Vec::new();
-    for entry in target.read_dir()? {
-        let entry = entry?;
-        if entry.path().extension().is_some_and(|extension| extension == "json") {
-            times.push(entry.metadata()?.modified()?);
+    for chain in target.read_dir()? {
+        let chain = chain?.path();
+        for entry in chain.is_dir().then(|| chain.read_dir()).transpose()?.into_iter().flatten() {
+            let entry = entry?;
+            if entry.path().extension().is_some_and(|extension| extension == "json") {
+                times.push(entry.metadata()?.modified()?);
+            }
         }
     }
     let oldest = times.iter().min();
