@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, thread};
+use std::{env, process};
 
 use config::build_info::{GO_VERSION, architecture, git_sha};
 use config::secrets::redact_arguments;
@@ -21,6 +21,7 @@ use datadir::raise_descriptors_max;
 use lifecycle::ExitAction;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 use tracing::{Dispatch, Level, error, info, warn};
 
 use crate::context::CheckedConfig;
@@ -155,9 +156,20 @@ fn log_restart(next: ExitAction) {
 }
 
 /// Re-executes the current binary with the same arguments. That terminates all threads, including
-/// those of a failed engine, and keeps the process ID. Returns only on failure.
+/// those of a failed engine, and keeps the process ID. Returns only on failure. A stop signal
+/// during the delay ends the process instead.
 fn reexec() -> io::Error {
-    thread::sleep(RESTART_DELAY);
+    let is_stopped = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
+        runtime.block_on(async {
+            let stop = stop_signal().map_err(|error| io::Error::other(error.to_string()))?;
+            Ok(timeout(RESTART_DELAY, stop).await.is_ok())
+        })
+    });
+    match is_stopped {
+        Ok(true) => process::exit(0),
+        Ok(false) => {}
+        Err(error) => return error,
+    }
     match env::current_exe() {
         Ok(binary) => Command::new(binary).args(env::args_os().skip(1)).exec(),
         Err(error) => error,
