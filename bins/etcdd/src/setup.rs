@@ -70,7 +70,7 @@ static COMMANDS: [CliCommand<ParsedArgs>; 5] = [
     CliCommand::new(
         "promote",
         "",
-        "Makes this standby the only voter after the voters' site is lost, and starts its member.\n\n\
+        "Makes this standby the only voter after a site is lost, and starts its member.\n\n\
          Writes that the standby has not received are lost. Stop the member first if systemd\n\
          does not run it. A repeated command only starts the member.",
         |flags| prepare_and_start(SetupContext::existing(flags), promote::run),

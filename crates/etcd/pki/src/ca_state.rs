@@ -31,6 +31,10 @@ use crate::token::serial_prefix;
 /// The maximum number of retired CA pairs that are recorded. They must fit into the registry.
 const RETIRED_MAX: usize = 16;
 
+/// More rotation steps than a survivor can have missed. Its state must supersede that of any
+/// machine that returns from the lost site.
+const MISSED_STEPS_MAX: u64 = 1_000;
+
 /// The certificate chains of the client CA and of the peer CA, in that order, in PEM.
 pub type CaPair = [String; 2];
 
@@ -95,7 +99,8 @@ impl CaState {
     /// CAs were lost.
     #[must_use]
     pub fn replace_lost(&self, next: CaPair) -> Self {
-        Self { lost: self.trusted().cloned().collect(), ..self.start_rotation(next) }
+        let lost = self.trusted().cloned().collect();
+        Self { lost, version: self.version + MISSED_STEPS_MAX, ..self.start_rotation(next) }
     }
 
     /// Returns the state in which machines switch to the new CAs.

@@ -179,9 +179,9 @@ impl MachineDir {
         self.write_state(&state)?;
         issued.keys.as_ref().map_or_else(|| self.delete_keys(), |keys| self.merge_keys(keys))?;
         let names = |it: ParsedCertificate| (it.names().hosts, it.names().addresses);
-        let new_server = bundle::parse(&issued.certificates[0]).into_iter().next();
+        let new_peer = bundle::parse(&issued.certificates[1]).into_iter().next();
         if self.lost_issuers(&state, SystemTime::now()).is_some()
-            && new_server.map(names) == self.certificate(Self::SERVER).map(names)
+            && new_peer.map(names) == self.certificate(Self::PEER).map(names)
         {
             return Ok(());
         }
@@ -224,7 +224,8 @@ impl MachineDir {
     }
 
     /// Returns the lost CAs whose certificates this machine keeps, because clients may not trust
-    /// the new CA yet. It does so until the reissue step, or the last tenth of their life.
+    /// the new CA yet. It does so until the reissue step, the last tenth of their life, or a
+    /// change of its address.
     fn lost_issuers<'a>(&self, state: &'a CaState, now: SystemTime) -> Option<&'a CaPair> {
         let is_usable = |name: &&str| {
             self.intact_certificate(name).is_some_and(|certificate| {
@@ -288,7 +289,7 @@ impl MachineDir {
             let host = self.credential().ok()?.host().ok()?;
             self.certificate(Self::PEER)?.verify(&bundle::parse(&issuers[1]), Some(&host)).err()
         };
-        (required_sans.ne(&self.sans()) || peer_address_error().is_some())
+        (lost_issuers.is_none() && required_sans.ne(&self.sans()) || peer_address_error().is_some())
             .then_some("they have other SANs")
     }
 

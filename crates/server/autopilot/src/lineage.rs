@@ -138,6 +138,17 @@ pub fn is_force_repeated(data_dir: &Path, previous_had_flag: bool) -> Result<boo
     Ok(lifecycle::force::is_command_repeated(previous_had_flag, &record))
 }
 
+/// Returns the revision at which a forced member has left the timeline on which it last served,
+/// even if an interrupted forced start was repeated since.
+#[must_use]
+pub fn forked_revision(pilot: &Pilot) -> i64 {
+    let state = pilot.keyspace.data.published();
+    let served = Lineage::read(&pilot.config.storage.data_dir).and_then(|it| it.timeline);
+    let mut forks = state.timeline().ancestors.iter();
+    let fork = forks.find(|fork| served.is_none_or(|id| fork.parent == id));
+    fork.map_or(state.snapshot.revision().0, |fork| fork.revision)
+}
+
 /// Returns the timeline that is recorded in a data directory.
 pub(crate) fn recorded_timeline(data_dir: &Path) -> Result<Timeline, datadir::Error> {
     Ok(RecoveryFiles::at(data_dir).timeline()?.timeline)

@@ -67,6 +67,7 @@ fn old_clients_work_after_a_promotion_until_the_new_cas_replace_the_lost_ones() 
         machine.spawn(&["join", &new_token(&standby.etcdctl())]).wait_for(READY_LINE);
     }
     let etcdctl = standby.etcdctl();
+    etcdctl.run(&["config", "set", "tls-san=standby.example"]);
     wait_for_line(&etcdctl, &["autopilot", "status"], &["voters: 3, wanted: 3"]);
     can_write(&old_client);
     assert_eq!(fs::read(standby.file("server.pem")).unwrap(), old_certificate);
@@ -90,10 +91,23 @@ fn a_promotion_retires_the_backups_that_are_ahead_of_the_standby() {
     standby.stop();
     let saved = put_and_wait_for_backup(&voter.etcdctl(), "lost", target);
     voter.stop();
-    standby.spawn(&["promote"]).wait_for(&format!("the last backup has revision {saved}"));
+    standby.spawn(&["promote"]).wait_for(&format!("which has revision {saved}."));
     standby.wait_for(READY_LINE);
     let etcdctl = standby.etcdctl();
     put_and_wait_for_backup(&etcdctl, "later", target);
     assert!(etcdctl.run(&["backup", "verify", target]).contains("1 keys"));
     assert!(etcdctl.run(&["backup", "list", target]).contains("retired tip"));
+}
+
+#[test]
+fn a_returning_machine_drops_a_rotation_that_the_promoted_standby_has_missed() {
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    standby.stop();
+    voter.etcdctl().run(&["autopilot", "set", "--voters=1"]);
+    voter.etcdctl().run(&["ca", "start", "--nothing-leaked"]);
+    fs::remove_dir_all(voter.stop().file("data")).unwrap();
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    standby.etcdctl().run(&["autopilot", "set", "--voters=1"]);
+    voter.spawn(&["init"]).wait_for(READY_LINE);
+    can_write(&standby.issue("new", &voter));
 }

@@ -82,8 +82,8 @@ impl MachineDir {
         self.merge_keys(&keyring.keys)
     }
 
-    /// Generates new CAs, and [starts a rotation](CaState::replace_lost) to them, unless the machine
-    /// has the keys of the trusted CAs. Returns whether it has generated them.
+    /// Generates new CAs, and [starts a rotation](CaState::replace_lost) to them, unless the
+    /// machine has the keys of the trusted CAs. Returns whether it has generated them.
     pub fn replace_lost_cas(&self) -> Result<bool, Error> {
         let _lock = self.lock()?;
         self.check_readable()?;

@@ -63,8 +63,8 @@ pub async fn retire_replaced(
     Ok(list(config, &store, &BackupLedger::default()).await?.retire_replaced(restored).await?)
 }
 
-/// Retires the tips that a promoted standby replaces in its cluster's target. Returns the revision
-/// of the target's last backup, or 0.
+/// Retires the tips that a promoted standby replaces in its cluster's target. Returns the last
+/// backup if the standby lacks it.
 ///
 /// # Errors
 ///
@@ -72,14 +72,15 @@ pub async fn retire_replaced(
 pub async fn retire_for_promotion(
     pilot: &Pilot,
     config: BackupConfig,
-) -> Result<i64, BackupTaskError> {
+) -> Result<Option<Manifest>, BackupTaskError> {
     let time_limit = pilot.config.request_timeout();
     let pilot = pilot.clone();
     let retired = run_on_thread(async move || {
         let store = open(&config)?;
         let catalog = list(&config, &store, &BackupLedger::default()).await?;
-        catalog.retire_replaced(own_newest(&pilot, &catalog).await?.as_ref()).await?;
-        Ok(catalog.last_saved().await?.map_or(0, |backup| backup.revision))
+        let own = own_newest(&pilot, &catalog).await?;
+        catalog.retire_replaced(own.as_ref()).await?;
+        Ok(catalog.last_saved().await?.filter(|last| own.is_none_or(|it| it.name() != last.name())))
     });
     timeout(time_limit, retired).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }

@@ -84,8 +84,8 @@ pub(super) fn quorum_lost_finding<'a>(urls: impl IntoIterator<Item = &'a String>
     let advice = "start the voters that are down, and check their network; only if a majority is \
                   lost for good, stop all members and start the one with the highest term and \
                   index once as `etcdd ... --force-new-cluster-on=NAME`, or on a machine from \
-                  `etcdd init` with `etcdd join -- --force-new-cluster`, which loses the writes \
-                  that it has not received";
+                  `etcdd init` with `etcdd join -- --force-new-cluster`, or on a standby with \
+                  `etcdd promote`, which loses the writes that it has not received";
     Finding::new(Check::QuorumLost, Severity::Critical, "the cluster has no quorum")
         .with_advice(advice, status_command(urls))
 }
