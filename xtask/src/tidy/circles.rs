@@ -20,7 +20,7 @@ const BASELINE: &[(&str, usize)] = &[
     ("crates/backend/redb", 2),
     ("crates/backend/rocksdb", 2),
     ("crates/backend/sled", 2),
-    ("crates/client/backup", 6),
+    ("crates/client/backup", 4),
     ("crates/client/client", 9),
     ("crates/client/cmdline", 3),
     ("crates/consensus/contract", 2),

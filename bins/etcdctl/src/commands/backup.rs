@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backup::{
     BackupName, BackupStore, BucketOptions, Catalog, Identities, Manifest, PastTime, Recipients,
-    RestoreOptions, RestorePoint, RetentionPolicy, SaveOptions,
+    RestoreOptions, RestorePoint, RetentionPolicy, SaveOptions, ShortenedBackups,
 };
 use go::{format_size, quote};
 use jiff::ZonedDateTime;
@@ -182,7 +182,7 @@ pub(crate) fn prune(call: &CommandCall) -> Result<(), CliFailure> {
         let json = json!({"released": released}).to_string();
         return print_output(call, format!("Backups released from holds: {released}"), json);
     };
-    apply_retention(call, &store, RetentionPolicy { may_shorten: true, ..retention })
+    apply_retention(call, &store, RetentionPolicy { shortens: ShortenedBackups::All, ..retention })
 }
 
 pub(crate) fn restore(call: &CommandCall) -> Result<(), CliFailure> {
@@ -242,15 +242,10 @@ pub(super) async fn tip_problem(
     call: &CommandCall,
     target: &str,
     catalog: &Catalog<'_>,
-) -> Result<Option<BackupProblem>, backup::Error> {
-    if !catalog.has_branches() {
-        return Ok(None);
-    }
-    let last_saved = catalog.last_saved().await?;
-    let recipients = last_saved.as_ref().map_or(&[][..], Manifest::recipients);
-    let mut problem = catalog.problem(target, recipients).await;
-    problem.iter_mut().for_each(|problem| problem.arguments.extend(explicit_s3_flags(call)));
-    Ok(problem)
+) -> Option<BackupProblem> {
+    let mut problem = catalog.problem(target, &catalog.live_recipients().await).await?;
+    problem.arguments.extend(explicit_s3_flags(call));
+    Some(problem)
 }
 
 /// Returns the S3 flags that were set on the command line, as `--name=value`.
@@ -262,7 +257,9 @@ pub(super) fn explicit_s3_flags(call: &CommandCall) -> impl Iterator<Item = Stri
 }
 
 fn warn_about_tips(call: &CommandCall, target: &str, catalog: &Catalog) -> Result<(), CliFailure> {
-    let Some(problem) = run_interruptible(call, tip_problem(call, target, catalog))? else {
+    let Some(problem) =
+        run_interruptible(call, async { Ok(tip_problem(call, target, catalog).await) })?
+    else {
         return Ok(());
     };
     let (summary, advice) = match problem.reason == BackupProblemKind::SecondTip.name() {
@@ -443,7 +440,7 @@ fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy<'static>>, Cli
     Ok(is_enabled.then_some(RetentionPolicy {
         chains: chains.unwrap_or(1),
         period,
-        may_shorten: false,
+        shortens: ShortenedBackups::None,
         own_newest: None,
         clock: None,
     }))

@@ -119,8 +119,7 @@ fn inspect_backups(call: &CommandCall) -> Result<BackupTargetInfo, CliFailure> {
             .with_timeline(newest.timeline());
         backups.revision = newest.revision;
         backups.save_flags = backup::encryption_flags(newest.recipients()).collect();
-        backups.problem =
-            tip_problem(call, target, &catalog).await.map_err(tools::QueryError::other);
+        backups.problem = tip_problem(call, target, &catalog).await;
         Ok::<_, backup::Error>(backups)
     });
     let mut backups = summary?.unwrap_or_else(|error| {

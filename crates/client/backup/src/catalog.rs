@@ -32,8 +32,9 @@ impl<'a> Catalog<'a> {
         Self::read_recent(store, &BackupLedger::default()).await
     }
 
-    /// Lists the chains from the newest one back to that of the last backup in `ledger`. Usually
-    /// these are the same chain. Lists all backups if the target lacks that backup.
+    /// Lists the chains from the newest one back to those of the last two backups in `ledger`,
+    /// because a slow full backup can be older than the one before it. Usually that is one chain.
+    /// Lists all backups if the target lacks one of the two.
     pub async fn read_recent(store: &'a BackupStore, ledger: &BackupLedger) -> Result<Self, Error> {
         let listing = store.list(PREFIX).await?;
         let has_end_marker = listing.iter().any(|file| file.name == flat::END_MARKER);
@@ -44,11 +45,14 @@ impl<'a> Catalog<'a> {
         others.into_iter().for_each(|file| catalog.add_file(file));
         chains.sort_by_key(|chain| chain.number);
         let is_of_target = |id: &&u64| chains.iter().any(|it| (it.id ^ **id) & TARGET_BITS == 0);
-        let last_saved = ledger.identities.iter().rfind(is_of_target).copied();
+        let last_saved =
+            Vec::from_iter(ledger.identities.iter().rev().filter(is_of_target).take(2));
         let mut listings = stream::iter(chains.iter().rev())
             .map(async |chain| (chain, store.list(&format!("{}/{PREFIX}", chain.path)).await))
-            .buffered(if last_saved.is_some() { 1 } else { CONCURRENT_READS_MAX });
-        let has_last_saved = |tree: &BackupTree| last_saved.and_then(|id| tree.get(id)).is_some();
+            .buffered(if last_saved.is_empty() { CONCURRENT_READS_MAX } else { 1 });
+        let has_last_saved = |tree: &BackupTree| {
+            last_saved.len() == 2 && last_saved.iter().all(|id| tree.get(**id).is_some())
+        };
         while !has_last_saved(&catalog.tree)
             && let Some((chain, listing)) = listings.next().await
         {

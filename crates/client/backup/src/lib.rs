@@ -71,7 +71,7 @@ pub use manifest::{BackupKind, Manifest};
 pub use names::BackupName;
 pub use pending::{PendingFile, remove_temporary_files};
 pub use point::RestorePoint;
-pub use prune::{RetentionPolicy, prune};
+pub use prune::{RetentionPolicy, ShortenedBackups, prune};
 pub use restore::{HashCheck, RestoreOptions, RestoreOutcome, restore};
 pub use save::{SaveOptions, SaveOutcome, ScheduledSave, save};
 pub use select::BackupSelection;

@@ -83,7 +83,7 @@ pub(crate) struct ManifestExtension {
     /// The IDs of the parents that the manifest's name lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) further_parents: Vec<u64>,
-    /// The longest retention period with which a backup of this chain was saved, up to this one.
+    /// The retention period with which the backup was saved.
     #[serde(default)]
     pub(crate) keep_for: Duration,
     /// Whether an incremental backup has the [settings](crate::settings).
@@ -282,10 +282,6 @@ impl Manifest {
 
     pub(crate) fn provenance(&self) -> &Provenance {
         &self.extension.provenance
-    }
-
-    pub(crate) fn keep_for(&self) -> Duration {
-        self.extension.keep_for
     }
 
     /// Returns whether this backup continues `earlier`, which precedes it in a line. Flat backups

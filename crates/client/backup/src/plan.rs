@@ -66,12 +66,17 @@ impl BackupPlan {
         Ok(plan)
     }
 
+    /// Returns the backup whose encryption and clock the new one must follow.
+    pub(crate) fn previous(&self) -> Option<&Manifest> {
+        self.ancestor.as_ref().or(self.last_saved.as_ref())
+    }
+
     /// Returns the backup that an incremental backup continues.
     pub(crate) fn base(&self) -> Option<&Manifest> {
         self.ancestor.as_ref().filter(|_| self.kind == BackupKind::Changes)
     }
 
-    /// Returns why the chain of `parent` cannot be extended, whatever has changed since.
+    /// Returns why the chain of `parent` cannot be extended, even if nothing has changed since.
     async fn obstacle(
         &self,
         catalog: &Catalog<'_>,

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use jiff::Timestamp;
 use recovery::retention::{BackupClock, ChainAge};
 use recovery::tree::{BackupNode, ChainRetention, TipState};
 
 use crate::catalog::Catalog;
-use crate::error::Error;
+use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
 use crate::names::{FileRole, TargetFile, open_marker_path};
 use crate::store::BackupStore;
@@ -22,8 +23,8 @@ pub struct RetentionPolicy<'a> {
     pub chains: u64,
     /// How far back the cluster must stay restorable to any point in time.
     pub period: Duration,
-    /// Whether `period` also applies to the backups that record a longer one.
-    pub may_shorten: bool,
+    /// The backups to which `period` applies even if they record a longer one.
+    pub shortens: ShortenedBackups,
     /// The newest backup of the cluster that prunes. Nothing is deleted unless it is a tip. The
     /// default is the live tip with the highest number.
     pub own_newest: Option<&'a Manifest>,
@@ -31,6 +32,17 @@ pub struct RetentionPolicy<'a> {
     /// backup to backup. If set, `period` must have passed on this clock as well as on the wall
     /// clock.
     pub clock: Option<BackupClock>,
+}
+
+/// The backups whose recorded retention period a [`RetentionPolicy`] overrides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShortenedBackups {
+    /// None, as in an unattended prune.
+    None,
+    /// Those of the schedule, whose period an operator has changed.
+    Scheduled,
+    /// All, because an operator prunes.
+    All,
 }
 
 /// What a prune deletes.
@@ -76,6 +88,16 @@ pub async fn prune(store: &BackupStore, retention: RetentionPolicy<'_>) -> Resul
     Ok(plan.backups.len())
 }
 
+impl ShortenedBackups {
+    /// Returns the period that `backup` records, or zero if it is overridden.
+    fn recorded_period(self, backup: &Manifest) -> Duration {
+        match (self, backup.extension.manual) {
+            (Self::All, _) | (Self::Scheduled, None) => Duration::ZERO,
+            _ => backup.extension.keep_for,
+        }
+    }
+}
+
 impl DeletionPlan {
     fn directories(&self) -> BTreeSet<&str> {
         self.files.iter().map(TargetFile::directory).filter(|it| !it.is_empty()).collect()
@@ -97,7 +119,10 @@ impl Catalog<'_> {
         }
         let now = Timestamp::now();
         let mut backups = self.readable(line).await;
-        backups.retain(|backup| wall_age(now, backup.time) > period);
+        backups.retain(|backup| {
+            wall_age(now, backup.time)
+                > period.max(ShortenedBackups::Scheduled.recorded_period(backup))
+        });
         backups
     }
 
@@ -116,7 +141,7 @@ impl Catalog<'_> {
         for tip in self.tips_in(TipState::Released).map(|tip| tip.id).chain([own]) {
             for chain in self.tree.chains(tip) {
                 let last = self.last_intact(&chain).await?;
-                let retention = self.retention(last.as_ref(), policy, now).await?;
+                let retention = self.retention(&chain, last.as_ref(), policy, now).await?;
                 retentions.insert(last_id(&chain), retention);
                 if tip == own && retention.is_complete {
                     plan.remaining = last;
@@ -131,10 +156,10 @@ impl Catalog<'_> {
         Ok(plan)
     }
 
-    /// Describes the chain that ends with `last`. Without an intact manifest, a chain is useless at
-    /// any age.
+    /// Describes a chain. `last` is its last intact manifest, without which it is useless.
     async fn retention(
         &self,
+        chain: &[&BackupNode],
         last: Option<&Manifest>,
         policy: RetentionPolicy<'_>,
         now: Timestamp,
@@ -148,11 +173,24 @@ impl Catalog<'_> {
             wall: wall_age(now, time),
             monotonic: policy.clock.map(|now| now.since(clock_ms)),
         };
-        let recorded = if policy.may_shorten { Duration::ZERO } else { last.keep_for() };
+        let end = age(last.time, last.clock().elapsed_ms);
+        let mut keep_for = policy.period;
+        // Read the other manifests only until one keeps the chain.
+        let mut backups = self.manifests(chain.iter().rev().copied());
+        while policy.shortens != ShortenedBackups::All
+            && end.covers(keep_for)
+            && let Some(read) = backups.next().await
+        {
+            match read {
+                Ok(backup) => keep_for = keep_for.max(policy.shortens.recorded_period(&backup)),
+                Err(ReadFailure::Damaged(_)) => {}
+                Err(ReadFailure::Unreadable(error)) => return Err(error),
+            }
+        }
         Ok(ChainRetention {
             start: age(last.chain.began, last.clock().chain_began_ms),
-            end: age(last.time, last.clock().elapsed_ms),
-            keep_for: policy.period.max(recorded),
+            end,
+            keep_for,
             is_complete: self.is_complete(last).await?,
         })
     }

@@ -174,8 +174,7 @@ impl SaveAttempt<'_> {
     fn check_recipients(&self) -> Result<(), Error> {
         let store = self.catalog.store;
         let flags = "(--encrypt-to, or --backup-encrypt-to for a member)";
-        let mut earlier = self.plan.ancestor.iter().chain(&self.plan.last_saved);
-        if !store.is_encrypted() && earlier.any(|backup| backup.encryption.is_some()) {
+        if !store.is_encrypted() && self.plan.previous().is_some_and(|it| it.encryption.is_some()) {
             return Err(Error::refusal(format!(
                 "{} has encrypted backups; name a recipient {flags}, or choose another target",
                 store.describe("")
@@ -198,7 +197,8 @@ impl SaveAttempt<'_> {
             return Ok(false);
         };
         if scheduled.is_damaged {
-            (*kind, *reason) = (BackupKind::ChainIncomplete, "");
+            *kind = BackupKind::ChainIncomplete;
+            *reason = "";
         }
         let postpones =
             matches!((*kind, *reason), (BackupKind::Due | BackupKind::ChainTooLarge, ""))
@@ -230,8 +230,9 @@ impl SaveAttempt<'_> {
             identity = committed.map(|id| FlatIdentity { committed: Some(id) });
             node.id = node.number;
         } else if self.source.metadata.links_backups {
-            let previous = parent.map(|parent| parent.id).filter(|id| is_committed(*id));
-            let previous = previous.unwrap_or_else(|| first_identity(self.catalog.store));
+            let first = first_identity(self.catalog.store);
+            let previous = parent.map(|parent| parent.id).filter(|id| id & TARGET_BITS == first);
+            let previous = previous.unwrap_or(first);
             let committed;
             (committed, ledger) = self.source.commit_identity(previous).await?;
             node.id = committed.filter(|id| is_committed(*id)).ok_or_else(replaced_error)?;
@@ -264,8 +265,7 @@ impl SaveAttempt<'_> {
             reason: plan.reason.to_owned(),
             manual: options.scheduled.is_none().then_some(manual),
             further_parents: node.parents[first_parent..].to_vec(),
-            // A chain expires as a whole, so its last manifest has the longest period.
-            keep_for: plan.base().map_or(Duration::ZERO, Manifest::keep_for).max(options.keep_for),
+            keep_for: options.keep_for,
             has_settings: contents.has_settings,
             ..ManifestExtension::default()
         };
@@ -312,7 +312,7 @@ impl SaveAttempt<'_> {
     /// Returns the backup clock of the new backup, whose save has `started` earlier. A new line
     /// continues the clock of the target, so that the lines that it replaces can expire.
     fn clock(&self, started: Instant) -> BackupClock {
-        let previous = self.plan.ancestor.as_ref().or(self.plan.last_saved.as_ref());
+        let previous = self.plan.previous();
         let mut clock = previous.map(Manifest::clock).unwrap_or_default();
         if let Some(ScheduledSave { waited: (from_ms, waited), interval, .. }) =
             self.options.scheduled
@@ -354,7 +354,12 @@ impl SaveAttempt<'_> {
         backup.file = names::data_path(&directory, node);
         let manifest = names::manifest_path(&directory, node, parent.map_or(0, |it| it.id));
         let marker = node.is_full().then_some(&*open_marker);
-        self.store_files(backup, staged, marker, &manifest).await?;
+        if let Err(error) = self.store_files(backup, staged, marker, &manifest).await {
+            // A prune may have removed the directory.
+            let is_closed =
+                !node.is_full() && matches!(store.exists(&open_marker).await, Ok(false));
+            return if is_closed { Ok(false) } else { Err(error) };
+        }
         let parent_manifest = parent.map(|parent| &catalog.manifest_file(parent).path);
         for path in [&open_marker].into_iter().chain(parent_manifest) {
             if !store.exists(path).await? {
@@ -406,9 +411,9 @@ impl SaveAttempt<'_> {
 }
 
 /// Returns the identity that precedes the first one in a target. It derives from the location, so
-/// that a ledger counts the failed attempts at a first backup as one target.
+/// that a ledger counts a copy of a target as another one.
 fn first_identity(store: &BackupStore) -> u64 {
-    let hash = u64::from_str_radix(&sha256(store.describe(""))[..16], 16);
+    let hash = u64::from_str_radix(&sha256(store.location())[..16], 16);
     (hash.expect("a digest is hexadecimal") | UNCOMMITTED_IDS.end) & TARGET_BITS
 }
 

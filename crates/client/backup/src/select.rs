@@ -4,6 +4,8 @@
 //! A selection is exact, or it fails and names the [alternatives](Error::with_alternatives). A
 //! doubtful backup is selected only by its name or number.
 
+use std::collections::{BTreeSet, VecDeque};
+
 use futures_util::TryStreamExt;
 use recovery::tree::{BackupNode, TipState};
 
@@ -79,7 +81,7 @@ impl Catalog<'_> {
         };
         let mut selection = found.ok_or_else(|| self.not_found(point))?;
         let Manifest { id, number, .. } = selection.backup;
-        selection.is_of_earlier_history |=
+        selection.is_of_earlier_history =
             !self.tips_in(TipState::Live).any(|tip| self.descends_from(tip, id))
                 && self.tips_in(TipState::Live).next().is_some();
         match self.is_suspect(&selection.backup).await {
@@ -99,13 +101,14 @@ impl Catalog<'_> {
     /// Returns the backups among these that come from a member that a descendant reports as corrupt
     /// or repaired. `backups` must include the tips.
     #[must_use]
-    pub fn suspects(&self, backups: &[&Manifest]) -> Vec<BackupName> {
-        let mut suspects = Vec::new();
+    pub fn suspects(&self, backups: &[&Manifest]) -> BTreeSet<BackupName> {
+        let mut suspects = BTreeSet::new();
         for tip in self.tree.tips() {
-            let reporter = backups.iter().find(|it| it.id == tip.id);
-            let reported = backups.iter().filter(|it| reporter.is_some_and(|by| by.distrusts(it)));
-            suspects
-                .extend(reported.filter(|it| self.descends_from(tip, it.id)).map(|it| it.name()));
+            let Some(reporter) = backups.iter().find(|it| it.id == tip.id) else { continue };
+            let line = BTreeSet::from_iter(self.tree.line(tip.id).iter().map(|node| node.id));
+            let reported =
+                backups.iter().filter(|it| line.contains(&it.id) && reporter.distrusts(it));
+            suspects.extend(reported.map(|backup| backup.name()));
         }
         suspects
     }
@@ -174,22 +177,38 @@ impl Catalog<'_> {
         revision: i64,
     ) -> Result<Option<BackupSelection>, Error> {
         let mut backups = self.manifests(self.tree.line(last.id).into_iter().rev());
-        // Prefer the oldest backup that has the revision, because its users and leases are closest
-        // to it.
-        let mut found = None;
-        let mut later = None::<Manifest>;
+        let mut later = VecDeque::new();
         while let Some(backup) = backups.try_next().await?
             && backup.revision >= revision
-            && later.replace(backup.clone()).is_none_or(|later| later.may_continue(&backup))
+            && later.front().is_none_or(|next: &Manifest| next.may_continue(&backup))
         {
-            if backup.oldest_revision <= revision
-                && (found.is_none() || self.is_complete(&backup).await?)
-            {
-                found = Some(backup);
+            later.push_front(backup);
+        }
+        let later = later.make_contiguous();
+        let found = self.position_of_revision(later, revision).await?;
+        Ok(found.map(|position| BackupSelection {
+            revision,
+            ..BackupSelection::entire_backup(later[position].clone())
+        }))
+    }
+
+    /// Returns the position of the oldest complete backup that has `revision`, because its users
+    /// and leases are closest to it. Without one, the newest lets the restore name what is missing.
+    pub(crate) async fn position_of_revision(
+        &self,
+        backups: &[Manifest],
+        revision: i64,
+    ) -> Result<Option<usize>, Error> {
+        let mut found = None;
+        for (position, backup) in backups.iter().enumerate() {
+            if (backup.oldest_revision..=backup.revision).contains(&revision) {
+                found = Some(position);
+                if self.is_complete(backup).await? {
+                    break;
+                }
             }
         }
-        Ok(found
-            .map(|backup| BackupSelection { revision, ..BackupSelection::entire_backup(backup) }))
+        Ok(found)
     }
 }
 

@@ -4,6 +4,7 @@
 //! A restore of an earlier point takes over the later revocations, so that it brings back no
 //! certificate, machine or CA that the cluster has withdrawn since. The registry records them.
 
+use futures_util::StreamExt;
 use prost::Message;
 use proto::autopilotpb::Registry;
 use recovery::tree::BackupNode;
@@ -27,8 +28,8 @@ pub(crate) fn has_settings(backup: &Manifest) -> bool {
 
 impl Catalog<'_> {
     /// Returns the encoded registry of `settings`, which belong to the backup `restored`, with the
-    /// revocations and the CA certificates of the latest successor. Returns `None` if there is
-    /// nothing to add.
+    /// revocations of all its successors, and the CA certificates of the latest. Returns `None` if
+    /// the cluster issues no certificates.
     ///
     /// If a successor cannot be read, adds the reason to `failures`, and uses the one before it.
     pub(crate) async fn updated_registry(
@@ -37,43 +38,48 @@ impl Catalog<'_> {
         settings: &BoltInput,
         failures: &mut Vec<Error>,
     ) -> Result<Option<Vec<u8>>, Error> {
-        // Only a cluster from `etcdd init` has machines, and issues certificates.
+        // Only a cluster from `etcdd init` has machines.
         let registry = read_registry(settings)?.filter(|it| !it.machines.is_empty());
         let Some(mut registry) = registry else { return Ok(None) };
-        let line = self.successor_line(restored).await.unwrap_or_else(|error| {
-            failures.push(error);
-            Vec::new()
-        });
-        // A restored cluster has adopted the revocations of the line that it replaces.
-        for node in line.iter().rev().take_while(|node| node.id != restored.id) {
-            match self.changed_registry(node, restored).await {
-                Ok(None) => {}
-                Ok(Some(later)) => {
-                    registry.adopt_revocations(&later);
-                    if !later.ca_state.is_empty() {
-                        registry.ca_state = later.ca_state;
-                    }
-                    return Ok(Some(registry.encode_to_vec()));
-                }
-                Err(error) => failures.push(error),
+        let lines = self.successor_lines(restored).await.map_err(|error| failures.push(error));
+        for line in lines.into_iter().flatten() {
+            let Some(later) = self.changed_registry(&line, restored, failures).await else {
+                continue;
+            };
+            registry.adopt_revocations(&later);
+            if !later.ca_state.is_empty() {
+                registry.ca_state = later.ca_state;
             }
         }
-        Ok(None)
+        Ok(Some(registry.encode_to_vec()))
     }
 
-    /// Returns the registry that a backup stores, unless that of `restored` is the same.
+    /// Returns the newest readable registry in `line`, unless that of `restored` is the same.
     async fn changed_registry(
         &self,
-        node: &BackupNode,
+        line: &[&BackupNode],
         restored: &Manifest,
-    ) -> Result<Option<Registry>, Error> {
-        let backup = self.manifest(node).await?;
-        let is_unchanged = backup.origin.registry_version == restored.origin.registry_version
-            && !backup.timeline().compare(restored.timeline()).differs();
-        if is_unchanged || !has_settings(&backup) {
-            return Ok(None);
+        failures: &mut Vec<Error>,
+    ) -> Option<Registry> {
+        let later = line.iter().rev().take_while(|node| node.id != restored.id);
+        let mut later = self.manifests(later.copied());
+        while let Some(read) = later.next().await {
+            let Ok(backup) = read.map_err(|failure| failures.push(failure.into())) else {
+                continue;
+            };
+            if backup.origin.registry_version == restored.origin.registry_version
+                && !backup.timeline().compare(restored.timeline()).differs()
+            {
+                break;
+            }
+            if has_settings(&backup) {
+                match self.store.open(&backup).await.and_then(|file| read_registry(&file)) {
+                    Ok(registry) => return registry,
+                    Err(error) => failures.push(error),
+                }
+            }
         }
-        read_registry(&self.store.open(&backup).await?)
+        None
     }
 }
 

@@ -173,6 +173,16 @@ impl BackupStore {
         if let StoreLocation::Bucket(bucket) = &self.location { Some(bucket) } else { None }
     }
 
+    /// Returns the absolute path or the URL of the store.
+    pub(crate) fn location(&self) -> String {
+        match &self.location {
+            StoreLocation::Directory(path) if let Ok(path) = path.canonicalize() => {
+                path.display().to_string()
+            }
+            _ => self.describe(""),
+        }
+    }
+
     /// Returns the quoted path or URL of a file, for messages.
     pub(crate) fn describe(&self, name: &str) -> String {
         match &self.location {

@@ -32,7 +32,7 @@ struct BackupHistory {
 
 impl Catalog<'_> {
     /// Finds the state at `time` in the line of `last`. Unless the user has given that backup's
-    /// `name`, the state can also be in a line that it has replaced.
+    /// `name`, fails if another line has a different state for that time.
     pub(crate) async fn find_by_time(
         &self,
         last: &BackupNode,
@@ -52,21 +52,21 @@ impl Catalog<'_> {
         let mut points = Vec::from_iter(found.iter().flatten().map(BackupSelection::point));
         let mut others = Vec::new();
         for history in &replaced {
-            // A line that does not have the time is no alternative, whatever the reason.
+            // A line in which the lookup fails is no alternative.
             if let Ok(Some(other)) = self.find_in_history(history, time, point).await
                 && !points.contains(&other.point())
             {
                 points.push(other.point());
-                others.push(BackupSelection { is_of_earlier_history: true, ..other });
+                others.push(other);
             }
         }
         if others.is_empty() {
             return found;
         }
-        if others.len() == 1 && matches!(found, Ok(None)) {
-            return Ok(others.pop());
-        }
         let mut error = match &found {
+            Ok(None) => {
+                Error::new(format!("the live line has no backup from {time:.3} or earlier"))
+            }
             Ok(_) => Error::new(format!("several lines of backups have {time:.3}; choose one")),
             Err(error) => error.clone(),
         };
@@ -160,15 +160,7 @@ impl Catalog<'_> {
         if let Some(backup) = backups.iter().rfind(is_exact) {
             return Ok(Some(BackupSelection::entire_backup(backup.clone())));
         }
-        let mut found = None;
-        for (position, backup) in backups.iter().enumerate().rev() {
-            if (backup.oldest_revision..=backup.revision).contains(&revision)
-                && (found.is_none() || self.is_complete(backup).await?)
-            {
-                found = Some((backup, &backups[..position]));
-            }
-        }
-        let Some((backup, earlier)) = found else {
+        let Some(position) = self.position_of_revision(backups, revision).await? else {
             let Some(before) = backups.iter().rposition(|it| it.revision < revision) else {
                 return Ok(None);
             };
@@ -176,7 +168,8 @@ impl Catalog<'_> {
                 format!("revision {revision} was current at that time, but no backup has it");
             return Err(choice_error(&reason, backups[before..].iter().take(2)));
         };
-        let before = earlier.iter().rfind(|it| it.time <= time);
+        let backup = &backups[position];
+        let before = backups[..position].iter().rfind(|it| it.time <= time);
         let has_other_settings = |it: &&Manifest| !it.origin.has_same_settings(&backup.origin);
         Ok(Some(BackupSelection {
             revision,

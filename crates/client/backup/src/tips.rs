@@ -123,6 +123,13 @@ impl Catalog<'_> {
         (!evidence.is_empty()).then(|| problem(reason, evidence, (target, recipients)))
     }
 
+    /// Returns the keys to which the live tips are encrypted, unless they differ.
+    pub async fn live_recipients(&self) -> Vec<String> {
+        let tips = self.readable(self.tips_in(TipState::Live).rev().take(TIPS_MAX).collect()).await;
+        let mut recipients = BTreeSet::from_iter(tips.iter().map(Manifest::recipients));
+        recipients.pop_first().filter(|_| recipients.is_empty()).unwrap_or_default().to_vec()
+    }
+
     /// Retires the tips that a restored or promoted cluster replaces: those that descend from the
     /// backup that it continues, or the only live one.
     pub async fn retire_replaced(&self, continued: Option<&Manifest>) -> Result<(), Error> {
@@ -145,41 +152,36 @@ impl Catalog<'_> {
         self.mark(others, TipState::Retired).await
     }
 
-    /// Returns the backups that have followed `backup` in one cluster, oldest first. That is the
-    /// line of the newest live tip that descends from it. If a restore has replaced the cluster, it
-    /// is the line of the restored cluster.
-    pub(crate) async fn successor_line(
+    /// Returns the lines that have followed `backup`: those that contain it, and that of a restored
+    /// cluster that has replaced its cluster. The last is the one that production has taken, as far
+    /// as the target shows.
+    pub(crate) async fn successor_lines(
         &self,
         backup: &Manifest,
-    ) -> Result<Vec<&BackupNode>, Error> {
+    ) -> Result<Vec<Vec<&BackupNode>>, Error> {
         let mut tips = self.tree.tips();
         tips.retain(|tip| self.descends_from(tip, backup.id));
-        let tip = tips.into_iter().max_by_key(|tip| self.tree.state(tip.id) == TipState::Live);
-        let mut line = tip.map(|tip| self.tree.line(tip.id)).unwrap_or_default();
+        tips.sort_by_key(|tip| self.tree.state(tip.id) == TipState::Live);
         if let [only_live] = Vec::from_iter(self.tips_in(TipState::Live))[..]
-            && !self.descends_from(only_live, backup.id)
+            && !tips.contains(&only_live)
+            && let Some(newest) = self.last_intact(&self.tree.line(only_live.id)).await?
+            && newest.timeline().compare(backup.timeline()) != TimelineRelation::Unrelated
         {
-            let later = self.tree.line(only_live.id);
-            let is_related = |it: Manifest| {
-                it.timeline().compare(backup.timeline()) != TimelineRelation::Unrelated
-            };
-            if self.last_intact(&later).await?.is_some_and(is_related) {
-                line.extend(later);
-            }
+            tips.push(only_live);
         }
-        Ok(line)
+        Ok(tips.into_iter().map(|tip| self.tree.line(tip.id)).collect())
     }
 
     /// Returns the readable backups in the line of [`latest_successor`](Self::latest_successor).
     pub async fn successors(&self, backup: &Manifest) -> Result<Vec<Manifest>, Error> {
-        Ok(self.readable(self.successor_line(backup).await?).await)
+        Ok(self.readable(self.successor_lines(backup).await?.pop().unwrap_or_default()).await)
     }
 
     /// Returns the newest intact backup that has followed `backup` in its cluster, or in the
     /// cluster that has replaced it.
     pub async fn latest_successor(&self, backup: &Manifest) -> Result<Manifest, Error> {
-        let latest = self.last_intact(&self.successor_line(backup).await?).await?;
-        Ok(latest.unwrap_or_else(|| backup.clone()))
+        let line = self.successor_lines(backup).await?.pop().unwrap_or_default();
+        Ok(self.last_intact(&line).await?.unwrap_or_else(|| backup.clone()))
     }
 
     /// Returns the highest revision at a tip. A line that cannot be read does not count, because

@@ -146,14 +146,6 @@ impl Pilot {
             .filter(|file| file.exists())
     }
 
-    /// Returns the revision that the data had before its last forced start or restore.
-    #[must_use]
-    pub fn forked_revision(&self) -> i64 {
-        let state = self.keyspace.data.published();
-        let fork = state.timeline().ancestors.first();
-        fork.map_or(state.snapshot.revision().0, |fork| fork.revision)
-    }
-
     /// Returns the time since this member first saw this version of the registry.
     pub(crate) fn observe_registry(&self, registry: &Registry) -> Duration {
         self.runtime.registry_timer.lock().observe(registry.version, self.runtime.started.elapsed())

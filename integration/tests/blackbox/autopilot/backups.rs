@@ -120,6 +120,23 @@ fn backup_commands_on_a_machine_use_the_target_and_the_key_of_its_cluster() {
 }
 
 #[test]
+fn a_confirmed_retention_shortens_only_that_of_scheduled_backups() {
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().expect("there is room");
+    let target = &backups.path().display().to_string();
+    machine.init(&["--", "--backup-target", target, "--backup-interval=1s"]);
+    let etcdctl = machine.etcdctl();
+    put_and_wait_for_backup(&etcdctl, "first", target);
+    let saved = etcdctl.run(&["backup", "save", target, "--full", "--keep-for=90d"]);
+    let manual: u64 = saved.split([' ', ':']).nth(2).unwrap().parse().unwrap();
+    etcdctl.run(&["config", "set", "backup-keep-for=2s", "--yes"]);
+    let exists = |number| crate::backup::manifest_path(target, number).is_some();
+    harness::until("the first backup has expired", || !exists(1));
+    harness::until("later chains exist", || exists(manual + 10));
+    assert!(exists(manual));
+}
+
+#[test]
 fn a_follower_saves_the_backups_if_the_leader_has_no_target() {
     let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
     let target = cluster.path().display().to_string();

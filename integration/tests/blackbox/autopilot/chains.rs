@@ -144,13 +144,10 @@ fn a_time_before_a_forced_start_finds_the_writes_that_the_survivor_lost() {
 
     etcdctl.wait_for_rejection(&["backup", "restore", &target, &file], "has several tips");
     etcdctl.run(&[&save[..], &["--new-cluster"]].concat());
-    let at_time = etcdctl.output(&["backup", "verify", &target, &time], "");
-    // Depending on its time map, the survivor has a state for that time too.
-    let found = String::from_utf8([at_time.stdout, at_time.stderr].concat()).unwrap();
-    assert!(
-        found.contains("Verified backup 1: revision 3") || found.contains("--number=1-"),
-        "{found}"
-    );
+    let error = etcdctl.try_run(&["backup", "verify", &target, &time]).unwrap_err();
+    let command = crate::doctor::commands_in(&error).find(|it| it.contains("--number=1-"));
+    let verified = crate::doctor::run_in_shell(command.expect(&error));
+    assert!(verified.contains("backup 1: revision 3"), "{verified}");
 }
 
 #[test]

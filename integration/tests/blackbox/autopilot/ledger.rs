@@ -60,6 +60,17 @@ fn a_moved_cluster_continues_its_chain_after_many_backups_to_another_target() {
 }
 
 #[test]
+fn the_copy_of_a_target_is_continued_after_many_backups_to_the_original() {
+    let (cluster, etcdctl, target) = start_with_backup();
+    let copy = format!("{target}-copy");
+    crate::stale_logs::copy(target.as_ref(), copy.as_ref());
+    etcdctl.run(&["backup", "save", &copy]);
+    let name = etcdctl.json(&["backup", "save", &target])["name"].as_str().unwrap().to_owned();
+    fill_ledger(&cluster, u64::from_str_radix(&name["2-".len()..], 16).unwrap());
+    assert_eq!(etcdctl.json(&["backup", "save", &copy])["kind"], "changes");
+}
+
+#[test]
 fn a_cluster_continues_its_chain_after_many_saves_that_have_failed_after_their_commit() {
     let (cluster, etcdctl, target) = start_with_backup();
     let name = etcdctl.json(&["backup", "list", &target])["name"].as_str().unwrap().to_owned();

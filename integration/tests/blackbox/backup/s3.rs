@@ -216,6 +216,7 @@ fn a_save_lists_only_its_own_chain() {
     let mut server = start_mock_store(&mut fixture);
     fixture.save("first");
     fixture.backup("save --full");
+    fixture.save("changes");
     instruct(&mut server, "AccessDenied prefix=[^&]*backup-0000000001");
     fixture.save("changes");
     fixture.check_fails("list", "AccessDenied");

@@ -85,3 +85,47 @@ fn the_files_of_an_interrupted_save_are_no_backup_and_expire() {
     fixture.backup("save --full --keep=1");
     assert_eq!((fixture.numbers(), fixture.file_names("backups").len()), (vec![2.into()], 4));
 }
+
+#[test]
+fn a_chain_is_kept_for_the_longest_period_that_one_of_its_backups_records() {
+    let fixture = BackupFixture::start();
+    fixture.backup("save --keep-for=1ns");
+    fixture.backup("save --keep-for=1h");
+    fixture.backup("save --keep-for=1ns");
+    assert_eq!(fixture.backup("save --full --keep-for=1ns")[1]["deleted"], 0);
+}
+
+#[test]
+fn a_time_that_only_a_retired_line_has_needs_its_name() {
+    let [mut staging, production] = [(); 2].map(|()| BackupFixture::start());
+    staging.target = production.path("backups");
+    staging.run("put who staging");
+    let time = staging.save("first")["time"].as_str().unwrap().to_owned();
+    production.run("put who first; put who production");
+    production.compact();
+    production.backup("save --new-cluster");
+    production.check_fails(&format!("restore out --time={time}"), "--number=1-");
+}
+
+#[test]
+fn an_encrypted_backup_of_another_cluster_does_not_stop_unencrypted_ones() {
+    let [mut other, production] = [(); 2].map(|()| BackupFixture::start());
+    other.target = production.path("backups");
+    production.save("first");
+    other.backup(&format!("save --encrypt-to={}", crate::autopilot::RECIPIENT));
+    let saved = production.command("save").output().unwrap();
+    let warning = String::from_utf8_lossy(&saved.stderr);
+    assert!(saved.status.success() && warning.contains("backups --new-cluster`"), "{warning}");
+}
+
+#[test]
+fn etcd_does_not_guess_between_two_tips_after_a_compaction() {
+    let mut fixture = BackupFixture::with_etcd(Tools::installed().etcd_3_7());
+    fixture.run("put who first; put who first");
+    fixture.save("first");
+    fixture.roll_back("--rev=2");
+    fixture.save("new_history");
+    fixture.run(&"; put who second".repeat(10)[1..]);
+    fixture.compact();
+    fixture.save("new_history");
+}

@@ -44,9 +44,8 @@ pub struct BackupTargetInfo {
     pub revision: i64,
     /// The flags that `etcdctl backup save` needs to reach the target and keep the same encryption.
     pub save_flags: Vec<String>,
-    /// The problem that keeps expired backups from being deleted, if any. `Err` means that this
-    /// could not be checked.
-    pub problem: Result<Option<BackupProblem>, QueryError>,
+    /// The problem with the tips of the target, if any.
+    pub problem: Option<BackupProblem>,
 }
 
 impl BackupTargetInfo {
@@ -54,7 +53,7 @@ impl BackupTargetInfo {
     /// none.
     pub fn new(target: String, newest: Result<SystemTime, QueryError>) -> Self {
         let (timeline, revision, save_flags) = Default::default();
-        Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: Ok(None) }
+        Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: None }
     }
 
     /// Sets the timeline of the newest backup.

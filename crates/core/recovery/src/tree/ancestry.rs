@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use units::injected_bug;
 
-use super::{BackupNode, BackupTree};
+use super::{BackupNode, BackupTree, TipState};
 use crate::ledger::BackupLedger;
 
 /// The result of comparing a cluster's data with a backup.
@@ -39,8 +39,8 @@ impl BackupTree {
     ///
     /// etcd has no ledger, so `comparisons` has the result of comparing the cluster's data with
     /// each tip for which a ledger proves nothing. After a compaction, hashes are not comparable.
-    /// Such a tip counts as an ancestor only if it has the highest number, so that a cluster does
-    /// not claim a tip that it has contradicted before.
+    /// Such a tip counts as an ancestor only if it is the only live one, or if all live tips come
+    /// from concurrent saves. So a cluster never guesses between lines that are known to differ.
     #[must_use]
     pub fn ancestry(
         &self,
@@ -49,9 +49,13 @@ impl BackupTree {
     ) -> Ancestry {
         let committed = BTreeSet::from_iter(&ledger.identities);
         let highest_number = self.nodes.values().map(|node| node.number).max().unwrap_or(0);
+        let mut live = self.tips();
+        live.retain(|tip| self.state(tip.id) == TipState::Live);
         let is_ancestor = |node: &&BackupNode| match comparisons.get(&node.id) {
             Some(Continuity::Continues) => true,
-            Some(Continuity::Unknown) => node.number == highest_number,
+            Some(Continuity::Unknown) => {
+                live.contains(node) && live.iter().all(|tip| tip.number == node.number)
+            }
             Some(Continuity::Differs) => false,
             None => committed.contains(&node.id) || injected_bug!(ForeignBackupContinued),
         };

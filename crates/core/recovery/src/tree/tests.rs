@@ -89,11 +89,14 @@ fn a_chain_that_began_before_a_repair_is_not_extended() {
 }
 
 #[test]
-fn without_a_ledger_an_inconclusive_comparison_claims_only_the_last_tip() {
-    let unknown = [3, 6].map(|tip| (tip, Continuity::Unknown));
-    let ancestry = with_clone().ancestry(&ledger(&[]), &unknown.into());
+fn without_a_ledger_an_inconclusive_comparison_claims_only_the_only_live_tip() {
+    let unknown = [3, 6].map(|tip| (tip, Continuity::Unknown)).into();
+    let mut tree = with_clone();
+    assert_eq!(tree.ancestry(&ledger(&[]), &unknown).parent, None);
+    tree.mark(6, TipState::Retired);
+    let ancestry = tree.ancestry(&ledger(&[]), &unknown);
     assert!(!ancestry.may_be_incremental);
-    assert_eq!(ancestry.parents(7, &ledger(&[])), Some([6].into()));
+    assert_eq!(ancestry.parents(7, &ledger(&[])), Some([3].into()));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use backup::{
     BackupKind, BackupStore, Catalog, Manifest, RetentionPolicy, SaveOptions, SaveOutcome,
-    ScheduledSave,
+    ScheduledSave, ShortenedBackups,
 };
 use client::Client;
 use config::BackupConfig;
@@ -198,9 +198,7 @@ impl BackupScheduler {
         let was_damaged = newest.as_ref().is_some_and(|backup| {
             self.target_state.lock().damaged_chain == Some(backup.chain_number())
         });
-        let due_in = newest.as_ref().and_then(|newest| {
-            self.due_in(newest).or_else(|| self.full_backup_delay(context, newest))
-        });
+        let due_in = newest.as_ref().and_then(|newest| self.due_in(newest));
         let is_due = due_in.is_none() || was_damaged;
         if (is_due || context.spool.lock().is_some()) && !is_backup_writer(&self.pilot).await {
             *context.spool.lock() = None;
@@ -332,22 +330,6 @@ impl BackupScheduler {
         self.config.interval.checked_sub(age(backup.scheduled_time()?))
     }
 
-    /// Returns how long to delay an overdue backup, if that backup has to be a full one. The delay
-    /// keeps full backups from running back to back.
-    fn full_backup_delay(&self, context: &RoundContext, newest: &Manifest) -> Option<Duration> {
-        if context.spool.lock().as_ref().is_some_and(|it| it.changes.continues(newest.revision)) {
-            return None;
-        }
-        let compacted = self.pilot.keyspace.data.peek(|state| state.snapshot.compacted()).0;
-        let pause = self.target_state.lock().full_backup_delay(
-            self.started.elapsed(),
-            newest.revision,
-            compacted,
-        )?;
-        info!("delay" = ?pause, "delaying a full backup, because the last backup has just ended");
-        Some(pause)
-    }
-
     /// Saves a backup with the changes in the spool, and then a full one if that is due. Starts the
     /// spool if it is not running.
     async fn save_with_spool(
@@ -386,12 +368,10 @@ impl BackupScheduler {
             retires_others: false,
             scheduled: Some(schedule),
         };
-        let started = self.started.elapsed();
         let saved = backup::save(client, store, options, |_| {}).await;
         let refusal = saved.as_ref().err().filter(|error| error.is_refusal());
         self.set_problem(BackupProblemKind::Refused, refusal);
         let saved = saved?;
-        self.target_state.lock().record_save(started..self.started.elapsed(), self.config.interval);
         let Manifest { number, revision, .. } = &saved.backup;
         let kind = saved.backup.describe_kind();
         info!("number" = number, "revision" = revision, "kind" = %kind, "saved a backup");
@@ -415,10 +395,12 @@ impl BackupScheduler {
         }
         let period = self.config.keep_for;
         // An operator has confirmed a shared setting, with a list of the backups that it deletes.
-        let may_shorten = (self.pilot.handle.cluster())
+        let is_confirmed = (self.pilot.handle.cluster())
             .peek(|state| state.registry().settings.contains_key("backup-keep-for"));
+        let shortens =
+            if is_confirmed { ShortenedBackups::Scheduled } else { ShortenedBackups::None };
         let own_newest = Some(newest);
-        let policy = RetentionPolicy { chains: 1, period, may_shorten, own_newest, clock };
+        let policy = RetentionPolicy { chains: 1, period, shortens, own_newest, clock };
         let pruned = backup::prune(store, policy).await;
         self.set_problem(BackupProblemKind::PruneFailed, pruned.as_ref().err());
         let mut target_state = self.target_state.lock();

@@ -3,7 +3,6 @@
 //!
 //! All times are monotonic, and measured from the start of the schedule.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use backup::BackupName;
@@ -33,7 +32,6 @@ pub(super) struct TargetState {
     pub(super) next_survey_at: Duration,
     /// The newest chain when the whole target was last listed.
     pub(super) surveyed_chain: Option<BackupName>,
-    full_backup_paused_until: Duration,
     next_prune_at: Duration,
     prune_backoff: Duration,
 }
@@ -41,25 +39,6 @@ pub(super) struct TargetState {
 impl TargetState {
     pub(super) fn is_broken(&self, now: Duration) -> bool {
         self.broken_at.is_some_and(|broken_at| now < broken_at + BROKEN_ALERT_DURATION)
-    }
-
-    /// Records a backup that ran during `save_period`, and starts a pause before the next full
-    /// backup. The pause lasts as long as the backup took, up to `interval`. Without it, full
-    /// backups of a large database would run back to back.
-    pub(super) fn record_save(&mut self, save_period: Range<Duration>, interval: Duration) {
-        self.full_backup_paused_until =
-            save_period.end + save_period.end.saturating_sub(save_period.start).min(interval);
-    }
-
-    /// Returns the remaining pause. It applies only if the next backup must be a full one, because
-    /// the history after `saved_revision` has been compacted.
-    pub(super) fn full_backup_delay(
-        &self,
-        now: Duration,
-        saved_revision: i64,
-        compacted: i64,
-    ) -> Option<Duration> {
-        self.full_backup_paused_until.checked_sub(now).filter(|_| compacted > saved_revision)
     }
 
     pub(super) fn may_prune(&self, now: Duration) -> bool {
@@ -84,32 +63,6 @@ impl TargetState {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_full_backup_waits_as_long_as_the_last_backup_took_up_to_the_interval() {
-        let mut state = TargetState::default();
-        let minute = Duration::from_mins(1);
-        assert_eq!(state.full_backup_delay(minute, 7, 8), None);
-        state.record_save(minute..3 * minute, 5 * minute);
-        assert_eq!(
-            [4, 6].map(|now| state.full_backup_delay(now * minute, 7, 8)),
-            [Some(minute), None]
-        );
-        state.record_save(10 * minute..23 * minute, 5 * minute);
-        assert_eq!(
-            [23, 29].map(|now| state.full_backup_delay(now * minute, 7, 8)),
-            [Some(5 * minute), None]
-        );
-    }
-
-    #[test]
-    fn an_incremental_backup_does_not_wait() {
-        let mut state = TargetState::default();
-        let minute = Duration::from_mins(1);
-        state.record_save(minute..3 * minute, 5 * minute);
-        let pauses = [0, 7, 8].map(|compacted| state.full_backup_delay(4 * minute, 7, compacted));
-        assert_eq!(pauses, [None, None, Some(minute)]);
-    }
 
     #[test]
     fn pruning_backs_off_to_once_a_day_until_it_succeeds() {

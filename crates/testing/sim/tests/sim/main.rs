@@ -22,7 +22,7 @@ const JOURNAL_SITUATIONS: [&str; 7] = [
 ];
 
 /// Situations that the runs with the autopilot must cover.
-const AUTOPILOT_SITUATIONS: [&str; 20] = [
+const AUTOPILOT_SITUATIONS: [&str; 17] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",
     "autopilot: surplus voter",

@@ -37,8 +37,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
             report.skip(format!("the backup problems of {member}"), error);
         }
     }
-    let target_problems =
-        options.backups.iter().flat_map(|backups| backups.problem.iter().flatten());
+    let target_problems = options.backups.iter().flat_map(|backups| &backups.problem);
     let member_problems = evidence
         .backup_problems
         .iter()
@@ -185,10 +184,6 @@ fn check_target(
     let target = escape(backups.target.as_bytes());
     if let Err(error) = &evidence.timeline {
         report.skip("the timeline of the backups", error);
-    }
-    // A target without a readable backup is reported as a finding below, not as a skipped check.
-    if let (Ok(_), Err(error)) = (&backups.newest, &backups.problem) {
-        report.skip("whether the backups have several tips", error);
     }
     let is_from_other_cluster =
         backups.cluster_id.as_ref().is_some_and(|id| *id != latest.cluster_id);
