@@ -1,8 +1,10 @@
 //! Measures what scheduled backups cost under the large-scale Kubernetes workload.
 
 use std::fs;
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use tempfile::TempDir;
 
 use super::comparison::{measure_steady_state, step_metrics};
@@ -18,6 +20,9 @@ pub(super) const BACKUP_SAVED: &str = "saved a backup";
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
+/// How long the storage engines merge their tables after the store is filled.
+const FILL_SETTLE_TIME: Duration = Duration::from_secs(40);
+
 pub(super) fn run(
     runner: &mut Runner,
     contender: &Contender,
@@ -26,10 +31,8 @@ pub(super) fn run(
     let mut deployment = Deployment::prepare(contender, 3, &[])?;
     deployment.secured.cluster.start_all();
     let traffic = Traffic::start(&mut deployment, workload)?;
-    let without = measure_steady_state(runner, "no backups", &mut deployment, &traffic)?;
 
-    // The members can see the target only after their restarts, so that the full backup is measured
-    // alone.
+    // The target is created later, so that both measurements run on the same processes.
     let directory = TempDir::new()?;
     let target = directory.path().join("target");
     for position in deployment.secured.cluster.running() {
@@ -40,6 +43,8 @@ pub(super) fn run(
         deployment.start_member(position);
     }
     traffic.connect(&mut deployment)?;
+    sleep(FILL_SETTLE_TIME);
+    let without = measure_steady_state(runner, "no backups", &mut deployment, &traffic)?;
     let followers = deployment.followers();
     let leader = (0..3).find(|position| !followers.contains(position)).expect("one member leads");
     fs::create_dir(&target)?;
@@ -48,26 +53,39 @@ pub(super) fn run(
     });
     traffic.take_latencies();
     let began = Instant::now();
-    let process = deployment.member(leader).process();
-    process.wait_for_line(BACKUP_SAVED, STEP_TIMEOUT).map_err(BenchError)?;
+    let wait_for_backup = |deployment: &mut Deployment, number: u32| {
+        let text = format!(r#""{BACKUP_SAVED}","number":{number},"#);
+        deployment.member(leader).process().wait_for_line(&text, STEP_TIMEOUT).map_err(BenchError)
+    };
+    wait_for_backup(&mut deployment, 1)?;
     let latencies = traffic.take_latencies();
     runner.add("full backup", &step_metrics(began.elapsed(), &latencies, without.baseline_p99_ms));
+    // The member reads the full backup back, and then saves the changes from all that time.
+    wait_for_backup(&mut deployment, 2)?;
+    let seconds = began.elapsed().as_secs_f64();
+    runner.add("full backup", &[Metric("until the next backup, s", seconds, Goal::Cost)]);
 
-    let began = Instant::now();
     let with = measure_steady_state(runner, "increments", &mut deployment, &traffic)?;
-    let due = began.elapsed().as_secs() / INTERVAL.as_secs();
     let lines = deployment.member(leader).process().lines();
     let saved = Vec::from_iter(lines.iter().filter(|line| line.contains(BACKUP_SAVED)).skip(1));
-    let increments = saved.iter().filter(|line| line.contains(r#""changes""#)).count();
+    let times = saved.iter().map(|line| time_of(line)).collect::<Result<Vec<_>, _>>()?;
+    let gaps = times.windows(2).map(|pair| pair[1].duration_since(pair[0]).unsigned_abs());
+    let longest_gap = gaps.max().unwrap_or(Duration::MAX);
     let metrics = [
-        Metric("backups due", due as f64, Goal::Neutral),
-        Metric("incremental backups", increments as f64, Goal::Neutral),
+        Metric("longest time between two, s", longest_gap.as_secs_f64(), Goal::Cost),
         Metric("CPU time ÷ none", with.cpu_seconds / without.cpu_seconds, Goal::Neutral),
         Metric("p99 of writes ÷ none", with.p99_ms / without.p99_ms, Goal::Neutral),
     ];
     runner.add("increments", &metrics);
-    if increments < saved.len() || (increments as u64) < due {
+    if longest_gap >= 2 * INTERVAL || !saved.iter().all(|line| line.contains(r#""changes""#)) {
         runner.add_failure("increments", "a backup was skipped, or was a full one");
     }
     traffic.finish(&mut deployment)
+}
+
+/// Returns the timestamp of a log line.
+fn time_of(line: &str) -> Result<Timestamp, BenchError> {
+    let fields: serde_json::Value = line.parse().unwrap_or_default();
+    let time = fields["ts"].as_str().and_then(|text| text.parse().ok());
+    time.ok_or_else(|| BenchError(format!("the log line has no time: {line}")))
 }
