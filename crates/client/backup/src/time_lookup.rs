@@ -57,7 +57,7 @@ impl Catalog<'_> {
                 && !points.contains(&other.point())
             {
                 points.push(other.point());
-                others.push(other);
+                others.push(history);
             }
         }
         if others.is_empty() {
@@ -70,8 +70,10 @@ impl Catalog<'_> {
             Ok(_) => Error::new(format!("several lines of backups have {time:.3}; choose one")),
             Err(error) => error.clone(),
         };
-        for BackupSelection { backup, .. } in others.iter().chain(found.iter().flatten()) {
-            error = error.or_else(backup.describe(), point.up_to(backup.name()));
+        // An earlier backup than the last may end before the time.
+        let lines = others.into_iter().chain(found.iter().flatten().map(|_| &current));
+        for last in lines.filter_map(|history| history.backups.last()) {
+            error = error.or_else(last.describe(), point.up_to(last.name()));
         }
         Err(error)
     }

@@ -92,6 +92,7 @@ fn backups_continue_through_failures_and_no_empty_cluster_replaces_them() {
     cluster.members[1..].iter_mut().for_each(|member| member.wait_until_ready());
     assert_eq!(etcdctl.run(&["get", "second"]).trim(), "second\nprecious");
     assert!(put_and_wait_for_backup(&etcdctl, "third", &target) > before + 1_000_000_000);
+    assert!(etcdctl.run(&["backup", "list", &target]).contains("held, retired tip"));
 }
 
 #[test]

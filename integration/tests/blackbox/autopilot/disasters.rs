@@ -145,7 +145,7 @@ fn old_machines_stay_fenced_while_a_machine_restored_to_an_earlier_revision_is_d
 }
 
 #[test]
-fn a_restore_retires_the_tip_that_it_replaces_until_its_writer_saves_again() {
+fn a_drill_at_other_addresses_does_not_retire_the_tip_of_production() {
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
     let flags = ["--backup-target", target, "--backup-interval=1s"];
@@ -158,11 +158,6 @@ fn a_restore_retires_the_tip_that_it_replaces_until_its_writer_saves_again() {
     restored.start_all();
     check_has_key(&restored.members[0], "saved");
     put_and_wait_for_backup(&restored.own_etcdctl().with_long_timeout(), "restored", target);
-    assert!(etcdctl.run(&["backup", "list", target]).contains("held, retired tip"));
-    assert!(etcdctl.run(&["backup", "verify", target]).contains("2 keys"));
-
-    production.members[0].start();
-    put_and_wait_for_backup(&etcdctl, "later", target);
     etcdctl.wait_for_rejection(&["backup", "verify", target], "has several tips");
 }
 

@@ -129,3 +129,28 @@ fn etcd_does_not_guess_between_two_tips_after_a_compaction() {
     fixture.compact();
     fixture.save("new_history");
 }
+
+#[test]
+fn the_command_for_a_quiet_time_in_a_retired_line_works() {
+    let mut fixture = BackupFixture::start();
+    fixture.run("put k quiet");
+    fixture.save("first");
+    let saved = crate::inspect::recorded_time(&fixture.ctl);
+    let next_second = |time: &str| {
+        harness::until("a second has passed", || {
+            *crate::inspect::recorded_time(&fixture.ctl) > *time
+        });
+        crate::inspect::recorded_time(&fixture.ctl)
+    };
+    let time = next_second(&next_second(&saved));
+    next_second(&next_second(&time));
+    fixture.run("put k later");
+    fixture.save("changes");
+    fixture.roll_back("--number=1");
+    fixture.backup("save --new-cluster");
+
+    let error = fixture.try_backup(&format!("restore out --time={time}")).unwrap_err();
+    let command = commands_in(&error).next().expect(&error);
+    let restored = succeed(shell(command).current_dir(fixture.cluster.path()));
+    assert!(restored.contains("revision 2"), "{restored}");
+}

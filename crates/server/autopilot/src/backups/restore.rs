@@ -150,6 +150,7 @@ pub async fn restore(
         skips_hash_check: false,
         bump: None,
     };
+    let new_urls = Vec::from_iter(bootstrap_members.iter().flat_map(|it| it.peer_urls.clone()));
     let settings = config.autopilot.restore.clone();
     let is_interactive = settings.is_interactive;
     let (stage, stage_receiver) = watch::channel(String::new());
@@ -173,8 +174,10 @@ pub async fn restore(
             .and_then(|()| fs::remove_dir_all(&scratch))
             .map_err(|error| BackupTaskError::Move(scratch.display().to_string(), error))?;
         info!("number" = backup.number, "time" = %backup.time, "restored a backup");
-        // A target that is full or read-only must not prevent a restore.
+        // At other addresses, this may be a drill beside production, so it makes a second tip. A
+        // target that is full or read-only must not prevent a restore.
         if backups.saves
+            && backup.peer_urls().iter().any(|url| new_urls.contains(url))
             && let Err(error) = retire_replaced(&backups, Some(&backup)).await
         {
             warn!("error" = %error, "failed to retire the backups of the replaced cluster");
