@@ -1,5 +1,6 @@
-//! The state and helpers that the setup commands (`init`, `join` and `move`) share: where this
-//! machine keeps its files, the address at which others reach it, and its member's flags.
+//! The state and helpers that the setup commands (`init`, `join`, `move` and `promote`) share:
+//! where this machine keeps its files, the address at which others reach it, and its member's
+//! flags.
 //!
 //! `--dir` names the machine directory. The credential in it holds the machine's name, its peer
 //! URL, and a secret that identifies it to the cluster.

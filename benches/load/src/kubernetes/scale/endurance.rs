@@ -30,7 +30,7 @@ const PERIODS_PER_RESTART: u32 = PERIODS / 3;
 
 /// The maximum time between the oldest and the newest backup. Backups are retained for two periods,
 /// and expire together with their chain (a full backup and its increments). A chain grows for two
-/// periods, and the next full backup can take three, including the pause before it.
+/// periods, and the next full backup can take three.
 const RETAINED_PERIODS_MAX: u32 = 7;
 
 const LARGE_MEMORY_MIB: usize = 4 << 10;
