@@ -176,8 +176,7 @@ impl Tools {
         command
     }
 
-    /// Builds etcdd and `etcdctl` at this commit, unless they are cached. Returns the path of
-    /// etcdd.
+    /// Builds the binaries at this commit, unless they are cached. Returns the path of etcdd.
     fn build_release(&self, commit: &str) -> PathBuf {
         // Releases share their intermediate build files, and Cargo distinguishes their sources only
         // by modification time. So each release is unpacked with the current time, and the lock
@@ -187,7 +186,8 @@ impl Tools {
         let _lock = lock.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
         let root = self.root.join(format!("etcdd-{commit}"));
         let server = root.join("target/debug/etcdd");
-        if !server.exists() || !server.with_file_name("etcdctl").exists() {
+        let binaries = ["etcdd", "etcdctl", "etcdutl"];
+        if !binaries.iter().all(|name| server.with_file_name(name).exists()) {
             let source = root.join("source");
             // An earlier attempt may have been interrupted.
             drop(fs::remove_dir_all(&source));
@@ -212,7 +212,8 @@ impl Tools {
             // workspace build.
             cargo.args(["--config", "profile.dev.debug-assertions=false"]);
             cargo.args(["--config", "profile.dev.package.'*'.debug-assertions=true"]);
-            run_build_step(cargo.args(["build", "--locked", "--bin=etcdd", "--bin=etcdctl"]));
+            cargo.args(["build", "--locked"]).args(binaries.map(|name| format!("--bin={name}")));
+            run_build_step(&mut cargo);
         }
         server
     }
