@@ -85,7 +85,9 @@ pub(crate) fn backup_settings(endpoints: &[String]) -> Result<Option<MachineBack
     for file in files.filter(|file| file.exists()) {
         variables.extend(pki::read_variables(&file).map_err(CliFailure::bad_arguments)?);
     }
-    let shared = directory.cache().settings;
+    let shared = directory.intact_cache();
+    let shared =
+        shared.map_err(|it| CliFailure::bad_arguments(format!("{it}; name the target")))?.settings;
     let setting = |flag: &str, variable: &str| {
         shared.get(flag).or(variables.get(variable)).cloned().unwrap_or_default()
     };

@@ -76,7 +76,7 @@ static COMMANDS: [CliCommand<ParsedArgs>; 5] = [
         |flags| prepare_and_start(SetupContext::existing(flags), promote::run),
     )
     .examples(&["etcdd promote"])
-    .flags(&[context::DIR, context::START]),
+    .flags(&promote::FLAGS),
     CliCommand::new(
         "verify",
         "",

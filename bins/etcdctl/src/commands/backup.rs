@@ -96,7 +96,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let options = SaveOptions {
         full_every,
         keep_for: flags.duration("keep-for"),
-        retires_others: flags.bool("new-cluster"),
+        confirms_target: flags.bool("new-cluster"),
         scheduled: None,
     };
     if flags.is_set("encrypt-to") && flags.strings("encrypt-to").is_empty() {
@@ -111,15 +111,15 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     if let Err(error) = &saved
         && let Some(retention) = retention.filter(|_| error.is_out_of_space())
     {
-        eprintln!("Warning: deleting expired backups to make room for the next attempt");
-        let catalog = run_interruptible(call, Catalog::read(&store))?;
-        // Without a new backup, nothing shows which of several lines is this cluster's.
-        if !catalog.has_several_live_tips() {
-            apply_retention(call, &store, retention)?;
-        }
+        eprintln!("Warning: pruning to make room for the next attempt");
+        apply_retention(call, &store, retention)?;
     }
     let saved = saved?;
     print_backup(call, format!("Saved {}", describe(&saved.backup)), &saved.backup, Vec::new())?;
+    if flags.bool("new-cluster") {
+        let retire = async { Catalog::read(&store).await?.retire_others(&saved.backup).await };
+        run_interruptible(call, retire)?;
+    }
     if saved.has_seen_branch {
         warn_about_tips(call, &name, &run_interruptible(call, Catalog::read(&store))?)?;
     }
@@ -138,6 +138,7 @@ pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
     let backups = run_interruptible(call, async { Ok(catalog.list().await) })?;
     let suspects = catalog.suspects(&Vec::from_iter(backups.iter().flatten()));
     let held = catalog.held();
+    let incomplete = catalog.incomplete();
     let tips = catalog.tip_states();
     for backup in &backups {
         let backup = match backup {
@@ -152,6 +153,9 @@ pub(crate) fn list(call: &CommandCall) -> Result<(), CliFailure> {
         let mut labels = Vec::new();
         if held.contains(&name) {
             labels.push(("held".to_owned(), "held", json!(true)));
+        }
+        if incomplete.contains(&name) {
+            labels.push(("incomplete".to_owned(), "incomplete", json!(true)));
         }
         if suspects.contains(&name) {
             labels.push(("from a corrupt or repaired member".to_owned(), "suspect", json!(true)));
@@ -262,19 +266,14 @@ fn warn_about_tips(call: &CommandCall, target: &str, catalog: &Catalog) -> Resul
     else {
         return Ok(());
     };
-    let (summary, advice) = match problem.reason == BackupProblemKind::SecondTip.name() {
-        true => (
-            "this target has several tips, so a restore needs a name",
-            "Stop any other cluster that saves here. Then, with the cluster that you keep as the \
-             endpoint",
-        ),
-        false => ("the backups of a retired tip are held", "To let them expire"),
-    };
+    let kind = BackupProblemKind::named(&problem.reason).expect("this program has named it");
     let arguments = Vec::from_iter(problem.arguments.iter().map(String::as_bytes));
     let command = tools::command_line(&call.settings()?.connection_flags(), &arguments);
+    let evidence = problem.evidence.join("\n  ");
     eprintln!(
-        "Warning: {summary}:\n  {}\n{advice}, run `{command}`",
-        problem.evidence.join("\n  ")
+        "Warning: {}:\n  {evidence}\nAdvice: {}: run `{command}`",
+        kind.summary(),
+        kind.advice()
     );
     Ok(())
 }

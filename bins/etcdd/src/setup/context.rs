@@ -214,6 +214,12 @@ impl<'a> SetupContext<'a> {
         ))
     }
 
+    /// Returns the saved configuration, with the shared settings that the machine has cached.
+    pub(super) fn shared_config(&self) -> Result<member::Config, String> {
+        let settings = self.directory.cache().settings;
+        self.loader.stored_config()?.with_live_settings(&settings).map_err(|it| it.to_string())
+    }
+
     /// Changes one flag in the saved configuration.
     pub(super) fn save_flag(&self, name: &str, value: &str) -> Result<(), String> {
         let mut flags = self.loader.stored_flags()?;
@@ -364,7 +370,8 @@ pub(super) fn bind_ports(credential: &MachineCredential) -> Result<Vec<TcpListen
     let bind_one = |address: SocketAddr| {
         let describe_error = |error| {
             format!(
-                "cannot listen on {address}: {error}; stop that member or program, or set --port"
+                "cannot listen on {address}: {error}; stop that member or program, or give a new \
+                 machine another --port"
             )
         };
         TcpListener::bind(address).map_err(describe_error)

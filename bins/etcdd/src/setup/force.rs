@@ -5,10 +5,10 @@
 //! A temporary member runs with the flag inside this process, so the flag is never saved in the
 //! configuration.
 
-use autopilot::{Pilot, certificates, enrolment, lineage};
+use autopilot::{Pilot, backups, certificates, enrolment, lineage};
 use urls::Url;
 
-use super::context::{self, SetupContext, print_line};
+use super::context::{self, STANDBY, SetupContext, print_line};
 use super::launch;
 
 const FLAG: &str = "force-new-cluster";
@@ -59,13 +59,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let mut other_flags = ctx.extra_flags.clone();
     other_flags.remove(FLAG);
     ctx.check_saved(&other_flags)?;
-    let record_use = async |_: &Pilot| {
-        if runs_member_in_process {
-            directory.set(FORCE_USED_MARKER, Some(FLAG))?;
-        }
-        Ok(())
-    };
-    force(ctx, record_use).await
+    force(ctx, runs_member_in_process).await
 }
 
 /// Returns the URL of a known peer that still has a quorum. No cluster may be forced then.
@@ -75,12 +69,9 @@ pub(super) async fn working_peer(ctx: &SetupContext<'_>) -> Result<Option<Url>, 
     Ok(found.ok().filter(|(_, info)| info.has_quorum).map(|(url, _)| url))
 }
 
-/// Makes this machine's member the only voter. Until `last_step` has succeeded, the forced start
-/// counts as interrupted.
-pub(super) async fn force(
-    ctx: &SetupContext<'_>,
-    last_step: impl AsyncFnOnce(&Pilot) -> Result<(), String>,
-) -> Result<(), String> {
+/// Makes this machine's member the only voter. `records_use` says whether to write the
+/// [marker](FORCE_USED_MARKER).
+pub(super) async fn force(ctx: &SetupContext<'_>, records_use: bool) -> Result<(), String> {
     let directory = &ctx.directory;
     let mut config = ctx.loader.config_with(&[(FLAG.into(), "true".into())].into())?;
     // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
@@ -112,7 +103,12 @@ pub(super) async fn force(
 
     let has_new_cas = certificates::replace_lost_cas(&pilot, directory);
     let has_new_cas = has_new_cas.map_err(|status| status.message().to_owned())?;
-    last_step(&pilot).await?;
+    if records_use {
+        directory.set(FORCE_USED_MARKER, Some(FLAG))?;
+    }
+    if config.cluster.is_standby {
+        finish_promotion(ctx, &pilot).await?;
+    }
     pilot.finish_force().map_err(|error| error.to_string())?;
     // A timeline identifies one history of the cluster. Data from older releases has none, so other
     // machines cannot compare their history with this one.
@@ -134,6 +130,23 @@ pub(super) async fn force(
     print_line(
         "This member is the only voter. The others join when their data directories are empty.",
     )
+}
+
+/// Ends the role of a standby whose member a forced start has made the only voter.
+async fn finish_promotion(ctx: &SetupContext<'_>, pilot: &Pilot) -> Result<(), String> {
+    print_line(&format!("The standby had reached revision {}.", lineage::forked_revision(pilot)))?;
+    if let Some(target) = ctx.shared_config()?.autopilot.backups
+        && let Err(error) = backups::retire_for_promotion(pilot, target).await
+    {
+        eprintln!(
+            "Warning: the old site's backups are not retired: {error}; if the target is lost too, \
+             run `etcdctl config set backup-target=TARGET`"
+        );
+    }
+    print_line(
+        "Repeat the revocations, member removals and changes to users that it may have missed.",
+    )?;
+    ctx.save_flag(STANDBY.name, "false")
 }
 
 /// Tells the operator what the forced start has changed besides the membership.

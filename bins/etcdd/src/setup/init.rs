@@ -239,7 +239,8 @@ async fn bootstrap(
     ctx.directory.set(MachineDir::FIRST_TOKEN, Some(&token_hash))?;
     member.stop().await.map_err(|error| error.to_string())?;
 
-    let flags = ctx.member_flags(&credential, &inherited_flags)?;
+    let mut flags = ctx.member_flags(&credential, &inherited_flags)?;
+    flags.entry(context::STANDBY.name.into()).and_modify(|value| *value = "false".into());
     ctx.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
     // A restore can add SANs, so the certificates may need to be reissued.
     certificates::renew_if_due(&ctx.directory, &ctx.loader.config_with(&flags)?)
@@ -455,10 +456,6 @@ fn print_summary(
             if restore.revision.is_some() || restore.time.is_some() =>
         {
             format!("Restored revision {revision} from backup {}", backup.number)
-        }
-        // Omit the backup's timestamp, which may be later than the requested time.
-        Some(RestoreSource { backup, revision, .. }) if ctx.flags.is_set("time") => {
-            format!("Restored backup {}, with revision {revision}", backup.number)
         }
         Some(RestoreSource { backup: Manifest { number, time, .. }, .. }) => {
             format!("Restored backup {number} of {time:.0}")

@@ -96,17 +96,19 @@ pub(super) async fn select_backup(
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let backup = selection.backup.clone();
     let revision = selection.revision;
-    // Pin the selection, because the source cluster may add a backup in the meantime, and a
-    // relative time such as `10m` keeps moving.
-    let needs_time = selection.before_time.is_some() || selection.is_before_first_backup;
-    if let (RestorePoint::Time(time, _), true) = (point, needs_time) {
-        restore.time = Some(time.to_string());
-    } else if restore.time.take().is_some() {
-        restore.revision = Some(revision).filter(|it| *it != backup.revision);
-    }
-    restore.number = Some(backup.name().to_string());
-    restore.source = is_snapshot.then(|| target.to_owned());
     let newest = catalog.latest_successor(&backup).await?;
+    // Pin the selection, because the source cluster may add a backup in the meantime, and a
+    // relative time such as `10m` keeps moving. A name also accepts undone revocations, so an
+    // earlier point gets one only if the operator has accepted those.
+    match point {
+        RestorePoint::Newest => restore.number = Some(backup.name().to_string()),
+        RestorePoint::Time(time, _) => restore.time = Some(time.to_string()),
+        RestorePoint::Backup(_) | RestorePoint::Revision(..) => {}
+    }
+    if ctx.flags.bool(SKIP_KEY_FLAG) {
+        restore.number.get_or_insert(newest.name().to_string());
+    }
+    restore.source = is_snapshot.then(|| target.to_owned());
     if continues_source && backups::was_restored_before(&selection, &newest) {
         eprintln!(
             "Warning: this point was restored before; the writes since then remain only in the \
@@ -239,7 +241,7 @@ pub(super) async fn reserve(
 /// or read-only must not prevent a restore.
 pub(super) async fn retire_replaced(source: &RestoreSource, config: &Config) {
     if let Some(target) = &config.autopilot.backups
-        && let Err(error) = backups::retire_replaced(target, Some(&source.backup)).await
+        && let Err(error) = backups::retire_replaced(target, &source.backup).await
     {
         eprintln!("Warning: the backups of the replaced cluster are not retired: {error}");
     }

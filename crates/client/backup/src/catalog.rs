@@ -1,16 +1,18 @@
 //! Lists a backup store as a [tree](recovery::tree), and reads the manifests of its backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use recovery::ledger::{BackupLedger, TARGET_BITS};
 use recovery::tree::{BackupNode, BackupTree};
 
 use crate::bucket::ListedObject;
+use crate::database::BoltInput;
 use crate::error::{Error, ReadFailure};
 use crate::flat;
 use crate::manifest::{DecodeError, Manifest};
 use crate::names::{BackupName, FileRole, PREFIX, TargetFile};
+use crate::point::RestorePoint;
 use crate::store::BackupStore;
 
 /// How many requests run concurrently. This hides most of a bucket's latency.
@@ -109,6 +111,34 @@ impl<'a> Catalog<'a> {
         }
         // "It" in this message is the store, which the caller names.
         Err(first_error.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
+    }
+
+    /// Returns the backups that cannot be restored, because a file of their chain is missing.
+    #[must_use]
+    pub fn incomplete(&self) -> BTreeSet<BackupName> {
+        let mut complete = BTreeSet::new();
+        let mut nodes = self.tree.by_number();
+        for node in &nodes {
+            if (node.is_full() || node.parents.first().is_some_and(|id| complete.contains(id)))
+                && self.files_of(node.id).any(TargetFile::is_data)
+            {
+                complete.insert(node.id);
+            }
+        }
+        nodes.retain(|node| !complete.contains(&node.id));
+        nodes.into_iter().map(BackupName::of).collect()
+    }
+
+    /// Opens the data file of a backup. If it is unusable, the error offers the backup's parent.
+    pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
+        // Detect a wrong private key before the download.
+        self.store.decrypt_cas(backup)?;
+        let parent =
+            self.tree.get(backup.id).and_then(|node| self.tree.get(*node.parents.first()?));
+        let point = parent.map(|parent| RestorePoint::Backup(BackupName::of(parent)));
+        self.store.open(backup).await.map_err(|error| {
+            point.into_iter().fold(error, |error, it| error.or_else("the backup before".into(), it))
+        })
     }
 
     /// Returns the manifests of those of these backups that can be read.

@@ -268,6 +268,11 @@ impl Manifest {
         self.provenance().member
     }
 
+    /// Returns a Raft index that the saved cluster had reached.
+    pub fn raft_index(&self) -> u64 {
+        self.origin.raft_index
+    }
+
     /// Describes the backup for an operator, with the peer URLs or the ID of its cluster.
     pub(crate) fn describe(&self) -> String {
         let Self { number, time, oldest_revision, revision, .. } = self;

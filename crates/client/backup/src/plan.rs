@@ -27,6 +27,8 @@ pub(crate) struct BackupPlan {
     pub(crate) kind: BackupKind,
     /// The reason for a full backup, if `kind` does not express it.
     pub(crate) reason: &'static str,
+    /// Whether the backup is full only because of the age or the size of its parent's chain.
+    pub(crate) may_postpone: bool,
     /// Whether the backup is saved in the [flat format](crate::flat).
     pub(crate) is_flat: bool,
 }
@@ -55,13 +57,17 @@ impl BackupPlan {
             ancestry,
             kind: if catalog.is_empty() { BackupKind::First } else { BackupKind::NewHistory },
             reason: "",
+            may_postpone: false,
             is_flat: source.is_etcdd && !writer.links_backups && !catalog.has_end_marker,
         };
         if let Some(parent) = &plan.ancestry.parent {
-            (plan.kind, plan.reason) = match plan.obstacle(catalog, source, parent).await? {
-                Some(obstacle) => obstacle,
-                None => (plan.regular_kind(catalog, source, full_every), ""),
-            };
+            if let Some(obstacle) = plan.obstacle(catalog, source, parent).await? {
+                (plan.kind, plan.reason) = obstacle;
+            } else {
+                plan.kind = plan.regular_kind(catalog, source, full_every);
+                plan.may_postpone =
+                    matches!(plan.kind, BackupKind::Due | BackupKind::ChainTooLarge);
+            }
         }
         Ok(plan)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use jiff::Timestamp;
 use recovery::retention::{BackupClock, ChainAge};
-use recovery::tree::{BackupNode, ChainRetention, TipState};
+use recovery::tree::{BackupNode, ChainRetention, Expiry, TipState};
 
 use crate::catalog::Catalog;
 use crate::error::{Error, ReadFailure};
@@ -26,7 +26,7 @@ pub struct RetentionPolicy<'a> {
     /// The backups to which `period` applies even if they record a longer one.
     pub shortens: ShortenedBackups,
     /// The newest backup of the cluster that prunes. Nothing is deleted unless it is a tip. The
-    /// default is the live tip with the highest number.
+    /// default is the only live tip.
     pub own_newest: Option<&'a Manifest>,
     /// The current backup clock, which is the monotonic time that members have accumulated from
     /// backup to backup. If set, `period` must have passed on this clock as well as on the wall
@@ -48,8 +48,7 @@ pub enum ShortenedBackups {
 /// What a prune deletes.
 #[derive(Default)]
 struct DeletionPlan {
-    /// The expired backups, in the order of their deletion.
-    backups: Vec<u64>,
+    expiry: Expiry,
     /// The files to delete, in this order.
     files: Vec<TargetFile>,
     /// The last backup of the newest complete chain, which must be intact.
@@ -70,22 +69,24 @@ pub async fn prune(store: &BackupStore, retention: RetentionPolicy<'_>) -> Resul
     }
     let catalog = Catalog::read(store).await?;
     let plan = catalog.plan_deletion(retention, now).await?;
-    if plan.backups != closed.backups || !plan.directories().is_subset(&closed.directories()) {
+    if plan.expiry != closed.expiry || !plan.directories().is_subset(&closed.directories()) {
         return Ok(0);
     }
-    if let Some(remaining) = plan.remaining.as_ref().filter(|_| !plan.backups.is_empty()) {
+    if let Some(remaining) = plan.remaining.as_ref().filter(|_| !plan.expiry.deleted.is_empty()) {
         for backup in catalog.chain(remaining).await? {
             let fetched = store.fetch_verified(&backup).await.map_err(Error::from);
             fetched.map_err(|error| Error::new(format!("nothing is deleted: {error}")))?;
         }
     }
+    let released = plan.expiry.released.iter().filter_map(|id| catalog.tree.get(*id));
+    catalog.mark(released, TipState::Released).await?;
     for file in &plan.files {
         match file.role {
             FileRole::ChainDirectory => store.delete_directory(&file.path)?,
             _ => store.delete(&file.path).await?,
         }
     }
-    Ok(plan.backups.len())
+    Ok(plan.expiry.deleted.len())
 }
 
 impl ShortenedBackups {
@@ -131,9 +132,10 @@ impl Catalog<'_> {
         policy: RetentionPolicy<'_>,
         now: Timestamp,
     ) -> Result<DeletionPlan, Error> {
-        let newest_tip = || self.tips_in(TipState::Live).next_back().map(|tip| tip.id);
         let mut plan = DeletionPlan::default();
-        let Some(own) = policy.own_newest.map(|it| it.id).or_else(newest_tip) else {
+        let Some(own) =
+            policy.own_newest.map(|it| it.id).or_else(|| Some(self.only_live_tip()?.id))
+        else {
             return Ok(plan);
         };
         let last_id = |chain: &[&BackupNode]| chain[chain.len() - 1].id;
@@ -149,10 +151,10 @@ impl Catalog<'_> {
             }
         }
         let chains_min = usize::try_from(policy.chains).unwrap_or(usize::MAX);
-        let expired = self.tree.expired(own, chains_min, |chain| retentions[&last_id(chain)]);
-        plan.backups = expired.iter().map(|node| node.id).collect();
-        plan.files = expired.iter().map(|node| self.manifest_file(node).clone()).collect();
-        plan.files.extend(self.unused_files(own, &plan.backups.iter().copied().collect()));
+        plan.expiry = self.tree.expired(own, chains_min, |chain| retentions[&last_id(chain)]);
+        let expired = plan.expiry.deleted.iter().filter_map(|id| self.tree.get(*id));
+        plan.files = expired.map(|node| self.manifest_file(node).clone()).collect();
+        plan.files.extend(self.unused_files(own, &plan.expiry.deleted.iter().copied().collect()));
         Ok(plan)
     }
 

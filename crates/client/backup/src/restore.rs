@@ -133,13 +133,13 @@ pub(crate) async fn merge_chain(
     }
     let chain = catalog.chain(&backup).await?;
     progress(1, chain.len());
-    let snapshot = Rc::new(store.open(&chain[0]).await?);
+    let snapshot = Rc::new(catalog.open(&chain[0]).await?);
     let (source, earlier_leases) = match &before_time {
         Some(before) => {
             let full = (&chain[0], &snapshot);
             open_earlier_settings(&catalog, before, full, &mut selection).await?
         }
-        None => (SettingsSource::open(store, &chain, snapshot.clone()).await?, LeaseMap::new()),
+        None => (SettingsSource::open(&catalog, &chain, snapshot.clone()).await?, LeaseMap::new()),
     };
     let mut registry = None;
     if options.keeps_revocations {
@@ -167,7 +167,7 @@ pub(crate) async fn merge_chain(
                 copier.copy_snapshot(&snapshot, &mut output, revision).await?;
                 for (position, changes) in (2..).zip(&chain[1..]) {
                     progress(position, chain.len());
-                    copier.copy(&store.open(changes).await?, &mut output, revision).await?;
+                    copier.copy(&catalog.open(changes).await?, &mut output, revision).await?;
                 }
                 continue;
             }
@@ -251,42 +251,40 @@ async fn open_earlier_settings(
     selection: &mut BackupSelection,
 ) -> Result<(SettingsSource, LeaseMap), Error> {
     let Manifest { number, time, .. } = backup;
-    let advice = format!(
-        "for the users and settings of backup {}, select that backup with revision {}",
-        selection.backup.number, selection.revision
-    );
+    let later = RestorePoint::Revision(selection.revision, Some(selection.backup.name()));
     selection.warnings.push(format!(
         "users, roles, limits, v2 data or cluster settings changed around that time, and are \
-         restored as in backup {number} of {time:.3}; {advice}"
+         restored as in backup {number} of {time:.3}; for the users and settings of backup {}, \
+         select that backup with revision {}",
+        selection.backup.number, selection.revision
     ));
     let opening = async {
-        let store = catalog.store;
         let chain = catalog.chain(backup).await?;
         let snapshot = match chain[0].id == full.id {
             true => open_snapshot.clone(),
-            false => Rc::new(store.open(&chain[0]).await?),
+            false => Rc::new(catalog.open(&chain[0]).await?),
         };
         let leases = if chain.len() == 1 {
             snapshot.leases()?
         } else {
-            store.open(backup).await?.leases()?
+            catalog.open(backup).await?.leases()?
         };
-        Ok((SettingsSource::open(store, &chain, snapshot).await?, leases))
+        Ok((SettingsSource::open(catalog, &chain, snapshot).await?, leases))
     };
     opening.await.map_err(|error: Error| {
-        Error::new(format!("cannot read the users of backup {number}: {error}; {advice}"))
+        Error::inexact(format!("cannot read the users of backup {number}: {error}"), later)
     })
 }
 
 impl SettingsSource {
     /// Opens the settings at the end of `chain`, which starts with `snapshot`.
     async fn open(
-        store: &BackupStore,
+        catalog: &Catalog<'_>,
         chain: &[Manifest],
         snapshot: Rc<BoltInput>,
     ) -> Result<Self, Error> {
         let settings = match chain[1..].iter().rfind(|backup| has_settings(backup)) {
-            Some(backup) => Rc::new(store.open(backup).await?),
+            Some(backup) => Rc::new(catalog.open(backup).await?),
             None => snapshot.clone(),
         };
         Ok(Self { snapshot, settings })

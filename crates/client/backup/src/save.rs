@@ -31,8 +31,8 @@ pub struct SaveOptions<'a> {
     pub full_every: Duration,
     /// The retention period that the backup records.
     pub keep_for: Duration,
-    /// Whether the tips of all other clusters are retired.
-    pub retires_others: bool,
+    /// Whether an operator has [confirmed](Manifest::is_target_confirmed) the target.
+    pub confirms_target: bool,
     /// Set if a member saves the backup on its schedule.
     pub scheduled: Option<ScheduledSave<'a>>,
 }
@@ -106,9 +106,6 @@ pub async fn save(
         let plan = BackupPlan::new(&catalog, source, options.full_every).await?;
         let attempt = SaveAttempt { catalog, source, options, plan };
         if let Some(saved) = attempt.run(staged, &mut progress).await? {
-            if options.retires_others {
-                Catalog::read(store).await?.retire_others(saved.backup.id).await?;
-            }
             return Ok(SaveOutcome { cleanup_error, ..saved });
         }
     }
@@ -192,18 +189,18 @@ impl SaveAttempt<'_> {
     /// Adjusts the plan to what the scheduling member knows. Returns whether that has postponed a
     /// full backup.
     async fn apply_schedule(&mut self) -> Result<bool, Error> {
-        let BackupPlan { kind, reason, ancestor, .. } = &mut self.plan;
+        let BackupPlan { kind, reason, ancestor, may_postpone, .. } = &mut self.plan;
         let (Some(scheduled), Some(base)) = (self.options.scheduled, ancestor) else {
             return Ok(false);
         };
         if scheduled.is_damaged {
             *kind = BackupKind::ChainIncomplete;
             *reason = "";
+            return Ok(false);
         }
-        let postpones =
-            matches!((*kind, *reason), (BackupKind::Due | BackupKind::ChainTooLarge, ""))
-                && scheduled.spool.is_some_and(|spool| spool.continues(base.revision))
-                && self.source.is_compacted(base.revision).await?;
+        let postpones = *may_postpone
+            && scheduled.spool.is_some_and(|spool| spool.continues(base.revision))
+            && self.source.is_compacted(base.revision).await?;
         if postpones {
             *kind = BackupKind::Changes;
         }
@@ -256,7 +253,7 @@ impl SaveAttempt<'_> {
             scheduled_ms: ancestor
                 .and_then(Manifest::scheduled_time)
                 .map(Timestamp::as_millisecond),
-            is_confirmed: options.retires_others
+            is_confirmed: options.confirms_target
                 || ancestor.is_some_and(Manifest::is_target_confirmed),
         };
         let first_parent = plan.ancestry.parent.iter().count();

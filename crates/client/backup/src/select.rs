@@ -192,8 +192,8 @@ impl Catalog<'_> {
         }))
     }
 
-    /// Returns the position of the oldest complete backup that has `revision`, because its users
-    /// and leases are closest to it. Without one, the newest lets the restore name what is missing.
+    /// Returns the position of the oldest usable backup that has `revision`, because its users and
+    /// leases are closest to it. Without one, the newest lets the restore name what is missing.
     pub(crate) async fn position_of_revision(
         &self,
         backups: &[Manifest],
@@ -203,7 +203,7 @@ impl Catalog<'_> {
         for (position, backup) in backups.iter().enumerate() {
             if (backup.oldest_revision..=backup.revision).contains(&revision) {
                 found = Some(position);
-                if self.is_complete(backup).await? {
+                if self.is_complete(backup).await? && self.store.decrypt_cas(backup).is_ok() {
                     break;
                 }
             }

@@ -73,7 +73,7 @@ impl Catalog<'_> {
                 break;
             }
             if has_settings(&backup) {
-                match self.store.open(&backup).await.and_then(|file| read_registry(&file)) {
+                match self.open(&backup).await.and_then(|file| read_registry(&file)) {
                     Ok(registry) => return registry,
                     Err(error) => failures.push(error),
                 }

@@ -295,8 +295,6 @@ impl BackupStore {
     /// Opens the data file of a backup, after verifying and decrypting it. If that needs a
     /// temporary copy, the copy is unlinked on return, but stays open in the reader.
     pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
-        // Detect a wrong private key before the download.
-        self.decrypt_cas(backup)?;
         let (path, _copy) = self.fetch_verified(backup).await?;
         let name = self.describe(&backup.file);
         if backup.encryption.is_none() {

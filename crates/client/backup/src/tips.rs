@@ -69,16 +69,10 @@ impl BackupWriter<'_> {
 }
 
 impl Catalog<'_> {
-    /// Returns whether the listed backups have more than one tip.
+    /// Returns whether the listed backups have more than one tip that is not released.
     #[must_use]
     pub fn has_branches(&self) -> bool {
-        self.tree.tips().len() > 1
-    }
-
-    /// Returns whether a restore needs a name.
-    #[must_use]
-    pub fn has_several_live_tips(&self) -> bool {
-        self.tips_in(TipState::Live).count() > 1
+        self.tips_in(TipState::Live).chain(self.tips_in(TipState::Retired)).count() > 1
     }
 
     /// Returns the state of each tip, by its backup's name.
@@ -125,19 +119,21 @@ impl Catalog<'_> {
 
     /// Returns the keys to which the live tips are encrypted, unless they differ.
     pub async fn live_recipients(&self) -> Vec<String> {
-        let tips = self.readable(self.tips_in(TipState::Live).rev().take(TIPS_MAX).collect()).await;
+        // The problem that these keys are for names an unreadable tip.
+        let tips = self.live_backups().await.unwrap_or_default();
         let mut recipients = BTreeSet::from_iter(tips.iter().map(Manifest::recipients));
         recipients.pop_first().filter(|_| recipients.is_empty()).unwrap_or_default().to_vec()
     }
 
-    /// Retires the tips that a restored or promoted cluster replaces: those that descend from the
-    /// backup that it continues, or the only live one.
-    pub async fn retire_replaced(&self, continued: Option<&Manifest>) -> Result<(), Error> {
-        let live = Vec::from_iter(self.tips_in(TipState::Live));
-        let is_replaced = |tip: &&&BackupNode| {
-            live.len() == 1 || continued.is_some_and(|it| self.descends_from(tip, it.id))
-        };
-        self.mark(live.iter().filter(is_replaced).copied(), TipState::Retired).await
+    /// Retires the live tips that [follow](Self::successor_tips) a restored or promoted cluster's
+    /// data, which has this timeline, and continues this backup.
+    pub async fn retire_replaced(
+        &self,
+        timeline: &Timeline,
+        continued: Option<&Manifest>,
+    ) -> Result<(), Error> {
+        let tips = self.successor_tips(timeline, continued).await?.into_iter();
+        self.mark(tips.filter(|tip| self.is_live(tip)), TipState::Retired).await
     }
 
     /// Lets the lines of all retired tips expire. Returns the number of backups in them.
@@ -146,29 +142,46 @@ impl Catalog<'_> {
         Ok(self.held().len())
     }
 
-    /// Retires every live tip that does not descend from the backup `own`.
-    pub(crate) async fn retire_others(&self, own: u64) -> Result<(), Error> {
-        let others = self.tips_in(TipState::Live).filter(|tip| !self.descends_from(tip, own));
+    /// Retires every live tip that does not descend from `own`.
+    pub async fn retire_others(&self, own: &Manifest) -> Result<(), Error> {
+        let others = self.tips_in(TipState::Live).filter(|tip| !self.descends_from(tip, own.id));
         self.mark(others, TipState::Retired).await
     }
 
-    /// Returns the lines that have followed `backup`: those that contain it, and that of a restored
-    /// cluster that has replaced its cluster. The last is the one that production has taken, as far
-    /// as the target shows.
+    /// Returns the newest intact backup of each live line.
+    pub async fn live_backups(&self) -> Result<Vec<Manifest>, Error> {
+        let mut backups = Vec::new();
+        for tip in self.tips_in(TipState::Live).rev().take(TIPS_MAX) {
+            backups.extend(self.last_intact(&self.tree.line(tip.id)).await?);
+        }
+        Ok(backups)
+    }
+
+    /// Returns the tips that descend from `backup`, and the only live one if its cluster is related
+    /// to `timeline`. The last is the one that production has taken, as far as the target shows.
+    async fn successor_tips(
+        &self,
+        timeline: &Timeline,
+        backup: Option<&Manifest>,
+    ) -> Result<Vec<&BackupNode>, Error> {
+        let mut tips = self.tree.tips();
+        tips.retain(|tip| backup.is_some_and(|backup| self.descends_from(tip, backup.id)));
+        tips.sort_by_key(|tip| self.is_live(tip));
+        if let Some(only_live) = self.only_live_tip().filter(|tip| !tips.contains(tip))
+            && let Some(newest) = self.last_intact(&self.tree.line(only_live.id)).await?
+            && newest.timeline().compare(timeline) != TimelineRelation::Unrelated
+        {
+            tips.push(only_live);
+        }
+        Ok(tips)
+    }
+
+    /// Returns the lines of the [tips that follow](Self::successor_tips) `backup`.
     pub(crate) async fn successor_lines(
         &self,
         backup: &Manifest,
     ) -> Result<Vec<Vec<&BackupNode>>, Error> {
-        let mut tips = self.tree.tips();
-        tips.retain(|tip| self.descends_from(tip, backup.id));
-        tips.sort_by_key(|tip| self.tree.state(tip.id) == TipState::Live);
-        if let [only_live] = Vec::from_iter(self.tips_in(TipState::Live))[..]
-            && !tips.contains(&only_live)
-            && let Some(newest) = self.last_intact(&self.tree.line(only_live.id)).await?
-            && newest.timeline().compare(backup.timeline()) != TimelineRelation::Unrelated
-        {
-            tips.push(only_live);
-        }
+        let tips = self.successor_tips(backup.timeline(), Some(backup)).await?;
         Ok(tips.into_iter().map(|tip| self.tree.line(tip.id)).collect())
     }
 
@@ -211,12 +224,23 @@ impl Catalog<'_> {
         Ok(unlinked)
     }
 
-    /// Describes a backup, so that an operator can tell which cluster has saved it.
+    /// Describes a backup, so that an operator can tell which cluster has saved it, and whether a
+    /// lost file has made it a tip.
     pub(crate) async fn describe(&self, node: &BackupNode) -> String {
         match self.manifest(node).await {
+            Ok(it) if self.incomplete().contains(&it.name()) => it.describe() + ", incomplete",
             Ok(backup) => backup.describe(),
             Err(error) => format!("backup {}: {}", BackupName::of(node), Error::from(error)),
         }
+    }
+
+    pub(crate) fn only_live_tip(&self) -> Option<&BackupNode> {
+        let mut tips = self.tips_in(TipState::Live);
+        tips.next().filter(|_| tips.next().is_none())
+    }
+
+    fn is_live(&self, tip: &BackupNode) -> bool {
+        self.tree.state(tip.id) == TipState::Live
     }
 
     pub(crate) fn tips_in(&self, state: TipState) -> impl DoubleEndedIterator<Item = &BackupNode> {
@@ -228,7 +252,7 @@ impl Catalog<'_> {
         self.tree.line(node.id).iter().any(|earlier| earlier.id == ancestor)
     }
 
-    async fn mark(
+    pub(crate) async fn mark(
         &self,
         tips: impl Iterator<Item = &BackupNode>,
         state: TipState,

@@ -28,4 +28,40 @@ impl BackupProblemKind {
             Self::PruneFailed => "prune_failed",
         }
     }
+
+    /// Returns the problem in one phrase, for an operator.
+    #[must_use]
+    pub fn summary(self) -> &'static str {
+        match self {
+            Self::Refused => "the backup target refuses this cluster",
+            Self::SecondTip => "the backup target has several tips, so a restore needs a name",
+            Self::RetiredTip => "the backups of a retired tip are kept from expiring",
+            Self::PruneFailed => "expired backups cannot be deleted",
+        }
+    }
+
+    /// Returns what an operator must do. For a tip, a command must follow.
+    #[must_use]
+    pub fn advice(self) -> &'static str {
+        match self {
+            Self::Refused => {
+                "set --backup-encrypt-to to a key that has not leaked, or choose another target"
+            }
+            Self::SecondTip => {
+                "another cluster has saved there, or backups between the tips are missing; stop \
+                 any other cluster that saves there, and then, against the cluster that you keep, \
+                 retire the other tips"
+            }
+            Self::RetiredTip => "if you need none of the writes that only they have, release them",
+            Self::PruneFailed => {
+                "allow the members to delete files in the target; they retry at least once a day"
+            }
+        }
+    }
+
+    /// Returns the kind with this [name](Self::name).
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
+    }
 }

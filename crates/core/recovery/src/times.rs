@@ -175,10 +175,13 @@ impl TimeMap {
             let mut next_samples = slices.get(index + 1).into_iter().flat_map(Self::samples);
             let superseded =
                 slice.last().filter(|last| next_samples.any(|sample| sample.second == last.second));
-            let joined_end = map.last().map(|last| (last.revision, last.second));
-            let added = slice
-                .samples()
-                .skip_while(|sample| Some((sample.revision, sample.second)) <= joined_end);
+            let end = map.last();
+            let position = |sample: TimeSample| (sample.revision, sample.second);
+            // A jump can go back in time, so its second does not show that the map has it.
+            let added = slice.samples().skip_while(|sample| match sample.follows_jump {
+                true => end.is_some_and(|end| *sample == end || sample.revision < end.revision),
+                false => Some(position(*sample)) <= end.map(position),
+            });
             added
                 .filter(|sample| Some(*sample) != superseded)
                 .for_each(|added_sample| map.append(added_sample));

@@ -29,7 +29,7 @@ use alloc::vec::Vec;
 use core::iter;
 
 pub use ancestry::{Ancestry, Continuity};
-pub use expiry::ChainRetention;
+pub use expiry::{ChainRetention, Expiry};
 
 /// The place of one backup in a [`BackupTree`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct BackupNode {
     pub parents: Vec<u64>,
 }
 
-/// What an operator has decided about a tip. A descendant of the tip is live again.
+/// What has been decided about a tip. A descendant of the tip is live again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TipState {
     /// The tip may be that of production.
@@ -56,7 +56,7 @@ pub enum TipState {
     /// Another cluster has replaced the tip's writer. The line is kept, but is not restored unless
     /// it is named.
     Retired,
-    /// The tip is retired, and its line may expire.
+    /// The line may expire. Its tip was retired, or has outlived its descendants.
     Released,
 }
 
@@ -149,15 +149,13 @@ impl BackupTree {
     }
 
     /// Returns the backups among which a restore must choose: the newest in the line of each live
-    /// tip. Retired tips count only if there is no other. With several, only an operator can
-    /// choose.
+    /// tip, or else of each retired one, or else of each released one. With several, only an
+    /// operator can choose.
     #[must_use]
     pub fn restore_candidates(&self) -> Vec<&BackupNode> {
         let mut tips = self.tips();
-        let is_live = |tip: &&BackupNode| self.state(tip.id) == TipState::Live;
-        if tips.iter().any(is_live) {
-            tips.retain(is_live);
-        }
+        let state = tips.iter().map(|tip| self.state(tip.id)).min();
+        tips.retain(|tip| Some(self.state(tip.id)) == state);
         tips.iter().filter_map(|tip| self.line(tip.id).pop()).collect()
     }
 

@@ -121,7 +121,12 @@ impl MachineDir {
     /// running member rewrites the file.
     #[must_use]
     pub fn cache(&self) -> ClusterCache {
-        self.read_json(CACHE_FILE).unwrap_or_default()
+        self.intact_cache().unwrap_or_default()
+    }
+
+    /// Like [`cache`](Self::cache), but fails if the file is damaged.
+    pub fn intact_cache(&self) -> Result<ClusterCache, Error> {
+        if self.file(CACHE_FILE).exists() { self.read_json(CACHE_FILE) } else { Ok(<_>::default()) }
     }
 
     /// Replaces the cached cluster state.

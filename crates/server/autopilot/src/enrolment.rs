@@ -396,6 +396,7 @@ async fn cluster_info(pilot: &Pilot) -> Result<PublicClusterInfo, Status> {
         retired_fingerprints: ca_state.retired_fingerprints(),
         has_quorum,
         lineage,
+        applied_index: pilot.keyspace.data.peek(|state| state.applied.index.0),
         revoked_serials,
     })
 }

@@ -46,6 +46,9 @@ pub struct PublicClusterInfo {
     /// Whether the member can reach a quorum.
     pub has_quorum: bool,
     pub(crate) lineage: Lineage,
+    /// The Raft index of the member's data.
+    #[serde(default)]
+    pub(crate) applied_index: u64,
     /// The serial numbers of the revoked machine certificates.
     pub(crate) revoked_serials: Vec<String>,
 }
@@ -57,7 +60,7 @@ pub(crate) struct Lineage {
     pub(crate) cluster: String,
     history: String,
     restored_from: String,
-    timeline: Option<TimelineId>,
+    pub(crate) timeline: Option<TimelineId>,
 }
 
 /// Searches the known machines for one whose cluster was restored from this member's. Returns its

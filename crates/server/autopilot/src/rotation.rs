@@ -61,7 +61,7 @@ pub(crate) async fn rotate(
         (Step::Reissue, RotationPhase::Trusting) | (Step::Finish, RotationPhase::Reissuing) => {
             advance(pilot, state, request).await?
         }
-        (Step::Abort, RotationPhase::Trusting) if !state.lost.is_empty() => {
+        (Step::Abort, _) if !state.lost.is_empty() => {
             return reject("the keys of the old CAs are lost, so this rotation must finish");
         }
         (Step::Abort, RotationPhase::Trusting) => {

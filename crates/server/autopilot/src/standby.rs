@@ -3,17 +3,80 @@
 
 use std::time::{Duration, Instant};
 
+use backup::Manifest;
+use config::Config;
+use datadir::Parts;
 use metrics::Page;
+use pki::MachineDir;
+use recovery::{Timeline, TimelineRelation};
 use state::Level;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::warn;
 use units::NodeId;
+use urls::Url;
 
+use crate::backups::{BackupTaskError, inspect_within};
+use crate::lineage::{fetch_cluster_info, recorded_timeline};
 use crate::pilot::Pilot;
 
 /// The pause between two measurements of the lag, and so its resolution.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How far a standby has followed its cluster. A promotion loses all later writes, including
+/// revocations.
+pub struct StandbyProgress {
+    timeline: Timeline,
+    index: u64,
+    /// The peer URL of the reachable member that is furthest ahead of the standby, if any.
+    pub member_ahead: Option<String>,
+}
+
+impl StandbyProgress {
+    /// Asks the standby and its `peers` for their progress. If the standby's member does not
+    /// respond, reads its data directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the data directory cannot be read.
+    pub async fn find(
+        config: &Config,
+        directory: &MachineDir,
+        peers: &[Url],
+    ) -> Result<Self, datadir::Error> {
+        let storage = &config.storage;
+        let timeline = recorded_timeline(&storage.data_dir)?;
+        let mut members = fetch_cluster_info(directory, peers).await;
+        members.retain(|(_, info)| info.lineage.timeline == timeline.id);
+        let own_urls = config.peers.advertise_urls.to_strings();
+        let index = match members.iter().find(|(url, _)| own_urls.contains(url)) {
+            Some((_, own)) => own.applied_index,
+            None => {
+                let wal_dir = storage.wal_dir.as_deref();
+                datadir::last_index(&Parts::compiled_in(), &storage.data_dir, wal_dir)?.0
+            }
+        };
+        members.retain(|(_, info)| info.applied_index > index);
+        let member_ahead = members.into_iter().max_by_key(|(_, info)| info.applied_index);
+        Ok(Self { timeline, index, member_ahead: member_ahead.map(|(url, _)| url) })
+    }
+
+    /// Returns the newest backup of a live line that has writes which the standby lacks.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the target fails, or does not respond within the request timeout.
+    pub async fn backup_ahead(&self, config: &Config) -> Result<Option<Manifest>, BackupTaskError> {
+        let Some(target) = config.autopilot.backups.clone() else { return Ok(None) };
+        let live = inspect_within(config.request_timeout(), target, async |catalog| {
+            Ok(catalog.live_backups().await?)
+        });
+        Ok(live.await?.into_iter().find(|backup| match self.timeline.compare(backup.timeline()) {
+            TimelineRelation::Same => backup.raft_index() > self.index,
+            relation => relation == TimelineRelation::Ancestor,
+        }))
+    }
+}
 
 /// Measures the lag of a standby, and keeps the registry's entry for this member up to date.
 /// Returns once the member is neither a standby nor listed as one.

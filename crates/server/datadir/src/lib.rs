@@ -51,7 +51,7 @@ mod state_copy;
 mod target;
 mod times_file;
 
-pub use convert::{Conversion, Converted};
+pub use convert::{Conversion, Converted, last_index};
 pub use directory::{
     DataDir, DataDirLock, DataLocation, StoreNames, raise_descriptors_max, salvage_hint,
     shell_quote,

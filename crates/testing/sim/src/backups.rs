@@ -18,7 +18,7 @@ mod jobs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use recovery::ledger::BackupLedger;
-use recovery::tree::{Ancestry, BackupNode, BackupTree, TipState};
+use recovery::tree::{Ancestry, BackupNode, BackupTree, Expiry, TipState};
 use units::Time;
 
 use crate::random::Random;
@@ -117,7 +117,9 @@ enum Job {
     /// Finds the expired backups for the writer of this tip, and closes their chains.
     Close(u64),
     /// Lists the target again, and gives up unless the same backups have expired.
-    Recheck(u64, Vec<u64>),
+    Recheck(u64, Expiry),
+    /// Releases the backups that outlive their children.
+    Release(Expiry),
     Delete(VecDeque<u64>),
 }
 
@@ -210,7 +212,7 @@ mod tests {
             }
         }
         let situations = Vec::from_iter(tally.iter().map(|(what, _)| &what["backups: ".len()..]));
-        let expected = "cloned, drill, expired, forced, overtaken by a prune, \
+        let expected = "cloned, drill, expired, forced, outlived its children, overtaken by a prune, \
             released line expired, repaired, restored, rolled back, second tip, several parents";
         assert_eq!(situations.join(", "), expected);
     }

@@ -118,6 +118,8 @@ fn backup_commands_on_a_machine_use_the_target_and_the_key_of_its_cluster() {
     harness::until("the machine knows the new target", lists_second);
     machine.stop();
     assert!(lists_second());
+    fs::write(machine.file("cluster.json"), "damage").unwrap();
+    assert!(etcdctl(&["backup", "list"]).contains("is damaged; name the target"));
 }
 
 #[test]

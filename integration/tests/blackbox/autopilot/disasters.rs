@@ -386,6 +386,49 @@ fn an_earlier_unencrypted_backup_brings_back_no_revoked_certificate_and_no_retir
 }
 
 #[test]
+fn only_a_name_restores_a_point_whose_later_revocations_are_unreadable() {
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let [target, users] =
+        ["target", "users"].map(|it| backups.path().join(it).display().to_string());
+    machine.init(&[]);
+    let etcdctl = machine.etcdctl();
+    etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
+    etcdctl.run(&["backup", "save", &target]);
+    etcdctl.run(&["cert", "revoke", "app"]);
+    let saved = etcdctl.json(&["backup", "save", &target]);
+    fs::write(format!("{target}/{}", saved["file"].as_str().unwrap()), "damage").unwrap();
+    fs::remove_dir_all(machine.stop().file("data")).unwrap();
+    machine.spawn(&["init", "--restore", &target, "--rev=1"]).wait_for("Error: ");
+    machine.wait_for("the nearest point: pass `--number=1-");
+    machine.init(&["--restore", &target, "--number=1"]);
+    machine.wait_for("later revocations are undone");
+}
+
+#[test]
+fn a_clone_that_has_saved_last_does_not_undo_the_revocations_of_production() {
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let [target, users, clone] =
+        ["target", "users", "clone"].map(|it| backups.path().join(it).display().to_string());
+    machine.init(&[]);
+    let etcdctl = machine.etcdctl();
+    etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
+    etcdctl.run(&["backup", "save", &target]);
+    copy(&machine.stop().file(""), clone.as_ref());
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    etcdctl.run(&["cert", "revoke", "app"]);
+    etcdctl.run(&["backup", "save", &target]);
+    copy(clone.as_ref(), &machine.stop().file(""));
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    etcdctl.run(&["backup", "save", &target]);
+    fs::remove_dir_all(machine.stop().file("data")).unwrap();
+    machine.init(&["--restore", &target, "--number=1"]);
+    let listed = etcdctl.run(&["cert", "list"]);
+    assert!(listed.lines().any(|it| it.contains("app") && it.contains("revoked")), "{listed}");
+}
+
+#[test]
 fn a_salvaged_snapshot_is_restored_and_its_backups_continue() {
     let mut machine = Machine::new("a");
     let backups = TempDir::new().unwrap();

@@ -6,8 +6,8 @@ use harness::READY_LINE;
 use integration::{Etcdctl, Machine, WAIT_MAX, eventually};
 use tempfile::TempDir;
 
-use super::{check_fails, new_token, put_and_wait_for_backup, wait_for_line};
-use crate::doctor::Report;
+use super::{append_setting, check_fails, new_token, put_and_wait_for_backup, wait_for_line};
+use crate::doctor::{Report, commands_in};
 
 /// Starts a voter with these member flags, and a standby.
 fn voter_and_standby(flags: &[&str]) -> [Machine; 2] {
@@ -82,21 +82,67 @@ fn old_clients_work_after_a_promotion_until_the_new_cas_replace_the_lost_ones() 
     old_client.try_run(&["get", "app/key", "--command-timeout=2s"]).expect_err("its CA is retired");
 }
 
-#[test]
-fn a_promotion_retires_the_backups_that_are_ahead_of_the_standby() {
-    let backups = TempDir::new().unwrap();
-    let target = &backups.path().display().to_string();
+/// Returns a stopped standby that lacks the key `lost`, which a backup in `target` has.
+fn standby_behind_backup(target: &str) -> Machine {
     let [mut voter, mut standby] =
         voter_and_standby(&["--backup-target", target, "--backup-interval=1s"]);
     standby.stop();
-    let saved = put_and_wait_for_backup(&voter.etcdctl(), "lost", target);
+    put_and_wait_for_backup(&voter.etcdctl(), "lost", target);
     voter.stop();
-    standby.spawn(&["promote"]).wait_for(&format!("which has revision {saved}."));
-    standby.wait_for(READY_LINE);
+    standby
+}
+
+#[test]
+fn a_standby_that_is_behind_a_backup_is_restored_instead_of_promoted() {
+    let backups = TempDir::new().unwrap();
+    let mut standby = standby_behind_backup(&backups.path().display().to_string());
+    let refusal = standby.spawn(&["promote"]).wait_for("has writes that this standby lacks");
+    fs::remove_dir_all(standby.file("data")).unwrap();
+    let restore = Vec::from_iter(commands_in(&refusal).next().unwrap().split(' ').skip(1));
+    standby.spawn(&restore).wait_for(READY_LINE);
+    assert_eq!(standby.etcdctl().run(&["get", "lost"]), "lost\nprecious\n");
+    standby.spawn(&["promote"]).wait_for("is not a standby");
+}
+
+#[test]
+fn a_forced_promotion_retires_the_backups_that_are_ahead_of_the_standby() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let mut standby = standby_behind_backup(target);
+    standby.spawn(&["promote", "--force"]).wait_for(READY_LINE);
     let etcdctl = standby.etcdctl();
     put_and_wait_for_backup(&etcdctl, "later", target);
     assert!(etcdctl.run(&["backup", "verify", target]).contains("1 keys"));
     assert!(etcdctl.run(&["backup", "list", target]).contains("retired tip"));
+}
+
+#[test]
+fn of_two_standbys_only_the_one_that_is_ahead_is_promoted() {
+    let [mut voter, mut ahead] = voter_and_standby(&[]);
+    let mut behind = Machine::new("c");
+    behind.spawn(&["join", &new_token(&voter.etcdctl()), "--standby"]).wait_for(READY_LINE);
+    behind.stop();
+    can_write(&ahead.etcdctl());
+    voter.stop();
+    behind.spawn(&["promote"]).wait_for("on that machine, run `etcdd promote`");
+    behind.spawn(&["join"]).wait_for("serving peer traffic");
+    ahead.spawn(&["promote"]).wait_for("The standby had reached revision 2.");
+}
+
+#[test]
+fn a_forced_start_promotes_a_standby_and_retires_no_tip_of_an_unrelated_cluster() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    voter.stop();
+    let mut unrelated = Machine::new("c");
+    unrelated.init(&[]);
+    unrelated.etcdctl().run(&["backup", "save", target]);
+    append_setting(standby.stop(), &format!("ETCD_BACKUP_TARGET={target}"));
+    standby.spawn(&["join", "--", "--force-new-cluster"]).wait_for("had reached revision 1.");
+    standby.wait_for(READY_LINE);
+    wait_for_line(&standby.etcdctl(), &["backup", "list", target], &["live tip 1-"]);
+    standby.spawn(&["promote"]).wait_for("is promoted already");
 }
 
 #[test]

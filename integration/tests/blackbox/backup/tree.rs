@@ -96,6 +96,68 @@ fn a_chain_is_kept_for_the_longest_period_that_one_of_its_backups_records() {
 }
 
 #[test]
+fn an_archive_keeps_no_later_backup_and_makes_no_live_tip() {
+    let fixture = BackupFixture::start();
+    fixture.run("put k archived");
+    fixture.backup("save --keep-for=1h");
+    for _ in 0..3 {
+        fixture.run("put k later");
+        fixture.backup("save --full --keep-for=1ns");
+    }
+    assert_eq!(fixture.numbers(), [1, 4]);
+    assert_eq!(fixture.backup("verify")[0]["number"], 4);
+    assert_eq!(fixture.backup("verify --number=1")[0]["revision"], 2);
+    fixture.backup("prune --keep=1");
+    assert_eq!(fixture.file_names("backups").len(), 4);
+}
+
+#[test]
+fn prune_does_not_guess_between_live_tips() {
+    let [mut other, production] = [(); 2].map(|()| BackupFixture::start());
+    other.target = production.path("backups");
+    for fixture in [&production, &production, &other, &other] {
+        fixture.backup("save --full");
+    }
+    assert_eq!(production.backup("prune --keep=1")[0]["deleted"], 0);
+}
+
+#[test]
+fn a_lost_data_file_is_listed_and_the_restore_offers_the_backup_before_it() {
+    let fixture = BackupFixture::start();
+    for kind in ["first", "changes", "changes"] {
+        fixture.run("put k v");
+        fixture.save(kind);
+    }
+    let file = fixture.backup("list")[1]["file"].as_str().unwrap().to_owned();
+    fs::remove_file(fixture.path(&format!("backups/{file}"))).unwrap();
+    let is_incomplete = |backup: &Value| backup["incomplete"] == true;
+    assert_eq!(
+        Vec::from_iter(fixture.backup("list").iter().map(is_incomplete)),
+        [false, true, true]
+    );
+    fixture
+        .check_fails("restore out", "the backup before: run `etcdctl backup restore backups out");
+    fixture.check_fails("restore out", "--number=1-");
+
+    fs::remove_file(manifest_path(fixture.path("backups"), 2).unwrap()).unwrap();
+    fixture.check_fails("restore out", ", incomplete: run");
+    fixture.save("chain_incomplete");
+    fixture.verify("");
+}
+
+#[test]
+fn a_revision_is_restored_from_a_backup_whose_key_is_at_hand() {
+    let fixture = BackupFixture::start();
+    let [identity, _] = crate::autopilot::identity_files(fixture.cluster.path());
+    fixture.run("put k v");
+    let lost_key = age::pq::Identity::generate().to_public();
+    fixture.backup(&format!("save --encrypt-to={lost_key}"));
+    fixture.backup(&format!("save --encrypt-to={}", crate::autopilot::RECIPIENT));
+    let restored = fixture.backup(&format!("restore out --rev=2 --identity-file={identity}"));
+    assert_eq!(restored[0]["number"], 2);
+}
+
+#[test]
 fn a_time_that_only_a_retired_line_has_needs_its_name() {
     let [mut staging, production] = [(); 2].map(|()| BackupFixture::start());
     staging.target = production.path("backups");

@@ -18,9 +18,9 @@ use crate::crc::CrcSuffix;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
 
-/// The block size. Reading one block takes a fraction of a millisecond, and 8 GiB of data need less
-/// than 1 MiB of checksums. Small in tests, so that there are many blocks.
-const BLOCK_BYTES: u64 = if cfg!(test) { 60 } else { 256 << 10 };
+/// The block size. Each superseded version costs rereading two blocks, and 8 GiB of data need up to
+/// 6 MiB of checksums. Small in tests, so that there are many blocks.
+const BLOCK_BYTES: u64 = if cfg!(test) { 60 } else { 32 << 10 };
 
 /// The maximum number of superseded versions that the cache tracks, which take 16 MiB.
 const SUPERSEDED_MAX: usize = if cfg!(test) { 60 } else { 1 << 20 };

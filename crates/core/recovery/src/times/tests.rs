@@ -102,3 +102,12 @@ fn a_later_slice_supersedes_the_sample_of_a_partial_second() {
     let slices = [map(&[(100, 1), (101, 2)]), map(&[(100, 1), (101, 3), (102, 4)])];
     assert_eq!(TimeMap::join(&slices).revision_at(101), Ok(3));
 }
+
+#[test]
+fn a_clock_that_is_corrected_while_idle_stays_corrected_in_the_joined_map() {
+    let mut whole = map(&[(100, 1)]);
+    whole.record(TimeSample { follows_jump: true, ..TimeSample::new(9_000, 1) });
+    let earlier = whole.clone();
+    [110, 120].into_iter().for_each(|second| whole.record(TimeSample::new(second, 1)));
+    assert_eq!(TimeMap::join(&[earlier, whole]).revision_of_date(115), Ok(1));
+}

@@ -22,6 +22,15 @@ pub struct ChainRetention {
     pub is_complete: bool,
 }
 
+/// The steps of a prune, in the order in which they must be taken.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Expiry {
+    /// The backups that outlive all their children. They become tips, and so are released first.
+    pub released: Vec<u64>,
+    /// The backups to delete.
+    pub deleted: Vec<u64>,
+}
+
 impl BackupTree {
     /// Returns the line of a backup, grouped by chain. Both levels are sorted oldest first.
     #[must_use]
@@ -33,9 +42,9 @@ impl BackupTree {
         chains
     }
 
-    /// Returns the backups that the writer of the live tip `own` may delete, in the order in which
-    /// it must delete them. It keeps at least `chains_min` complete chains, and at least one.
-    /// `retention` describes an element of [`chains`](Self::chains).
+    /// Returns what the writer of the live tip `own` may delete. It keeps at least `chains_min`
+    /// complete chains, and at least one. `retention` describes an element of
+    /// [`chains`](Self::chains).
     ///
     /// Every tip keeps its whole line, except the writer's own and the released ones. There, a
     /// chain expires once it is older than its retention period. In the writer's own line, a later
@@ -46,7 +55,7 @@ impl BackupTree {
         own: u64,
         chains_min: usize,
         retention: impl Fn(&[&BackupNode]) -> ChainRetention,
-    ) -> Vec<&BackupNode> {
+    ) -> Expiry {
         let described = |tip| {
             Vec::from_iter(self.chains(tip).into_iter().map(|chain| (retention(&chain), chain)))
         };
@@ -57,7 +66,7 @@ impl BackupTree {
         let successors = Vec::from_iter(complete.skip(chains_min.saturating_sub(1)));
         let is_live = tips.iter().any(|tip| tip.id == own) && self.state(own) == TipState::Live;
         if !is_live || successors.is_empty() {
-            return Vec::new();
+            return Expiry::default();
         }
         let is_replaced = |chain: &ChainRetention, backups: &[&BackupNode]| {
             successors.iter().any(|(successor, later)| {
@@ -71,39 +80,47 @@ impl BackupTree {
                 needed.extend(self.line(tip.id).iter().map(|backup| backup.id));
                 continue;
             }
+            let mut wall = Duration::MAX;
             for (chain, backups) in described(tip.id) {
-                let has_expired = chain.end.covers(chain.keep_for)
+                // A chain is no older than its ancestors, even if a wrong clock says so.
+                wall = wall.min(chain.end.wall);
+                let has_expired = ChainAge { wall, ..chain.end }.covers(chain.keep_for)
                     && (tip.id != own || is_replaced(&chain, &backups));
                 needed.extend(backups.iter().filter(|_| !has_expired).map(|backup| backup.id));
             }
         }
-        self.deletion_order(self.nodes.values().filter(|it| !needed.contains(&it.id)).collect())
+        self.order_deletions(&needed)
     }
 
-    /// Orders `unneeded` so that no deletion makes a new tip, even if pruning is interrupted. Omits
-    /// a backup that is the only link to one that stays.
-    fn deletion_order<'a>(&self, mut unneeded: Vec<&'a BackupNode>) -> Vec<&'a BackupNode> {
+    /// Orders the backups that are not `needed`, so that no deletion makes a live tip, even if
+    /// pruning is interrupted.
+    fn order_deletions(&self, needed: &BTreeSet<u64>) -> Expiry {
         let mut children = BTreeMap::from_iter(self.nodes.keys().map(|id| (*id, 0_usize)));
         for parent in self.nodes.values().flat_map(|node| &node.parents) {
             children.entry(*parent).and_modify(|count| *count += 1);
         }
+        let mut unneeded =
+            Vec::from_iter(self.nodes.values().filter(|it| !needed.contains(&it.id)));
         unneeded.sort_by_key(|node| node.position());
-        let mut order = Vec::new();
+        let mut expiry = Expiry::default();
         // A backup can be older than a parent that was saved concurrently, so one pass may not do.
         loop {
-            let count_before = order.len();
-            order.extend(unneeded.extract_if(.., |node| {
-                if node.parents.iter().any(|parent| children.get(parent) == Some(&1)) {
-                    return false;
+            let count_before = unneeded.len();
+            unneeded.retain(|node| {
+                let orphans = node.parents.iter().filter(|id| children.get(id) == Some(&1));
+                if !orphans.clone().all(|id| needed.contains(id)) {
+                    return true;
                 }
+                expiry.released.extend(orphans);
+                expiry.deleted.push(node.id);
                 children.remove(&node.id);
                 for parent in &node.parents {
                     children.entry(*parent).and_modify(|count| *count -= 1);
                 }
-                true
-            }));
-            if order.len() == count_before {
-                return order;
+                false
+            });
+            if unneeded.len() == count_before {
+                return expiry;
             }
         }
     }

@@ -31,14 +31,14 @@ fn ids(nodes: Vec<&BackupNode>) -> Vec<u64> {
 
 /// Returns what the writer of `own` may delete at second 10. Each backup was saved at the second of
 /// its identity, and `keep_for_s` gives the retention period of each chain.
-fn expired(tree: &BackupTree, own: u64, keep_for_s: fn(u64) -> u64) -> Vec<u64> {
+fn expired(tree: &BackupTree, own: u64, keep_for_s: fn(u64) -> u64) -> Expiry {
     let age = |id: u64| ChainAge { wall: Duration::from_secs(10 - id), monotonic: None };
-    ids(tree.expired(own, 1, |chain| ChainRetention {
+    tree.expired(own, 1, |chain| ChainRetention {
         start: age(chain[0].id),
         end: age(chain[chain.len() - 1].id),
         keep_for: Duration::from_secs(keep_for_s(chain[0].chain)),
         is_complete: chain[0].is_full(),
-    }))
+    })
 }
 
 #[test]
@@ -104,19 +104,29 @@ fn shared_backups_expire_only_after_the_other_tip_is_released() {
     let mut tree = with_clone();
     for state in [TipState::Live, TipState::Retired] {
         tree.mark(3, state);
-        assert_eq!(expired(&tree, 6, |_| 4), [4, 5]);
-        assert!(expired(&tree, 3, |_| 0).is_empty());
+        assert_eq!(expired(&tree, 6, |_| 4).deleted, [4, 5]);
+        assert!(expired(&tree, 3, |_| 0).deleted.is_empty());
     }
     tree.mark(3, TipState::Released);
-    assert_eq!(expired(&tree, 6, |_| 4), [1, 2, 3, 4, 5]);
-    assert_eq!(expired(&tree, 6, |_| 6), [1, 2, 3]);
+    assert_eq!(expired(&tree, 6, |_| 4).deleted, [1, 2, 3, 4, 5]);
+    assert_eq!(expired(&tree, 6, |_| 6).deleted, [1, 2, 3]);
 }
 
 #[test]
-fn a_chain_with_a_longer_retention_keeps_the_chains_that_link_it_to_the_tip() {
-    let tree = tree(&[(1, 1, &[]), (2, 2, &[1]), (3, 3, &[2])]);
-    assert_eq!(expired(&tree, 3, |_| 1), [1, 2]);
-    assert!(expired(&tree, 3, |chain| if chain == 1 { 100 } else { 1 }).is_empty());
+fn a_chain_that_outlives_its_descendants_is_released() {
+    let tree = tree(&[(1, 1, &[]), (2, 2, &[1]), (3, 3, &[2]), (4, 4, &[3])]);
+    assert_eq!(expired(&tree, 4, |_| 1), Expiry { released: [].into(), deleted: [1, 2, 3].into() });
+    let expiry = expired(&tree, 4, |chain| if chain == 1 { 100 } else { 1 });
+    assert_eq!(expiry, Expiry { released: [1].into(), deleted: [2, 3].into() });
+}
+
+#[test]
+fn a_chain_that_looks_older_than_a_kept_ancestor_is_kept() {
+    let mut tree = BackupTree::default();
+    for (number, id, parent) in [(1, 9, 0), (2, 2, 9), (3, 3, 2)] {
+        tree.insert(BackupNode { id, number, index: number, chain: id, parents: [parent].into() });
+    }
+    assert_eq!(expired(&tree, 3, |_| 5), Expiry::default());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Catalog, Manifest};
+use backup::Manifest;
 use config::BackupConfig;
 use metrics::Page;
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ use super::BackupTaskError;
 use super::problems;
 use super::schedule::BackupScheduler;
 use super::scratch::remove_scratch;
-use super::target::{last_saved, open, own_newest, run_on_thread};
+use super::target::{inspect_within, last_saved, open, own_newest, run_on_thread};
 use crate::pilot::Pilot;
 
 /// The member's backup schedule, if a backup target is currently configured. Clones share the
@@ -109,15 +109,11 @@ pub(crate) async fn backups_older_than(
     let config = pilot.config.with_live_settings(&settings)?.autopilot.backups;
     let config = config.ok_or(BackupTaskError::EmptyTarget)?;
     let owner = pilot.clone();
-    let listed = run_on_thread(async move || {
-        let store = open(&config)?;
-        let catalog = Catalog::read(&store).await?;
-        let Some(newest) = own_newest(&owner, &catalog).await? else { return Ok(Vec::new()) };
+    inspect_within(pilot.config.request_timeout(), config, async move |catalog| {
+        let Some(newest) = own_newest(&owner, catalog).await? else { return Ok(Vec::new()) };
         Ok(catalog.older_than(&newest, period).await)
-    });
-    timeout(pilot.config.request_timeout(), listed)
-        .await
-        .map_err(|_| BackupTaskError::ListTimeout)?
+    })
+    .await
 }
 
 /// Returns the backup settings in effect, or `None` if this member does not save backups.

@@ -38,9 +38,6 @@ pub enum BackupTaskError {
     /// No target is configured.
     #[error("no target")]
     NoTarget,
-    /// Listing the backups took too long.
-    #[error("listing the backups has timed out")]
-    ListTimeout,
     /// The target's disk is listed in `fstab`, but is not mounted. The fields are the mount point
     /// and the path of the `fstab` file.
     #[error("{0} is in {1}, but is not mounted")]

@@ -27,18 +27,10 @@ pub(super) fn set(pilot: &Pilot, kinds: &[BackupProblemKind], problem: Option<Ba
 
 /// Logs a problem together with the command that fixes it, and records it as a cluster event.
 pub(super) fn log(pilot: &Pilot, problem: &BackupProblem) {
-    let is_kind = |reason: BackupProblemKind| problem.reason == reason.name();
-    let (summary, remedy_prefix) = if is_kind(BackupProblemKind::SecondTip) {
-        (
-            "the backup target has several tips, so a restore needs a name",
-            "stop any other cluster that saves there; then, against the cluster that you keep",
-        )
-    } else if is_kind(BackupProblemKind::RetiredTip) {
-        ("keeping the backups of a retired tip", "to let these backups expire")
-    } else {
-        return;
-    };
-    let remedy = format!("{remedy_prefix}, run `{}`", etcdctl_command(&problem.arguments));
+    let kind = BackupProblemKind::named(&problem.reason);
+    let Some(kind) = kind.filter(|kind| TIP_PROBLEM_KINDS.contains(kind)) else { return };
+    let summary = kind.summary();
+    let remedy = format!("{}: run `{}`", kind.advice(), etcdctl_command(&problem.arguments));
     let evidence = problem.evidence.join("; ");
     warn!("reason" = evidence, "remedy" = remedy, "{summary}");
     pilot

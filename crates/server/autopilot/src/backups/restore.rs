@@ -178,7 +178,7 @@ pub async fn restore(
         // target that is full or read-only must not prevent a restore.
         if backups.saves
             && backup.peer_urls().iter().any(|url| new_urls.contains(url))
-            && let Err(error) = retire_replaced(&backups, Some(&backup)).await
+            && let Err(error) = retire_replaced(&backups, &backup).await
         {
             warn!("error" = %error, "failed to retire the backups of the replaced cluster");
         }

@@ -365,7 +365,7 @@ impl BackupScheduler {
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
             keep_for: self.config.keep_for,
-            retires_others: false,
+            confirms_target: false,
             scheduled: Some(schedule),
         };
         let saved = backup::save(client, store, options, |_| {}).await;

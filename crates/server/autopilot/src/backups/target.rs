@@ -2,6 +2,7 @@
 
 use std::path::{self, Path};
 use std::thread;
+use std::time::Duration;
 
 use backup::{BackupStore, BackupWriter, BucketOptions, Catalog, Identities, Manifest, Recipients};
 use config::BackupConfig;
@@ -49,22 +50,21 @@ pub fn is_snapshot(source: &str) -> bool {
     Path::new(source).is_file()
 }
 
-/// Retires the tips that a restored cluster replaces in the target. `restored` is the backup that
-/// it continues, if that is in the target.
+/// Retires the tips that a cluster replaces in the target, if it was `restored` from this backup.
 ///
 /// # Errors
 ///
 /// Returns an error if the target cannot be listed or written.
 pub async fn retire_replaced(
     config: &BackupConfig,
-    restored: Option<&Manifest>,
+    restored: &Manifest,
 ) -> Result<(), BackupTaskError> {
     let store = open(config)?;
-    Ok(list(config, &store, &BackupLedger::default()).await?.retire_replaced(restored).await?)
+    let catalog = list(config, &store, &BackupLedger::default()).await?;
+    Ok(catalog.retire_replaced(restored.timeline(), Some(restored)).await?)
 }
 
-/// Retires the tips that a promoted standby replaces in its cluster's target. Returns the last
-/// backup if the standby lacks it.
+/// Retires the tips that a promoted standby replaces in its cluster's target.
 ///
 /// # Errors
 ///
@@ -72,17 +72,25 @@ pub async fn retire_replaced(
 pub async fn retire_for_promotion(
     pilot: &Pilot,
     config: BackupConfig,
-) -> Result<Option<Manifest>, BackupTaskError> {
-    let time_limit = pilot.config.request_timeout();
-    let pilot = pilot.clone();
-    let retired = run_on_thread(async move || {
-        let store = open(&config)?;
-        let catalog = list(&config, &store, &BackupLedger::default()).await?;
-        let own = own_newest(&pilot, &catalog).await?;
-        catalog.retire_replaced(own.as_ref()).await?;
-        Ok(catalog.last_saved().await?.filter(|last| own.is_none_or(|it| it.name() != last.name())))
+) -> Result<(), BackupTaskError> {
+    let promoted = pilot.clone();
+    inspect_within(pilot.config.request_timeout(), config, async move |catalog| {
+        let own = own_newest(&promoted, catalog).await?;
+        Ok(catalog.retire_replaced(&promoted.timeline_report().timeline, own.as_ref()).await?)
+    })
+    .await
+}
+
+/// Lists a target that may hang, and runs `work` on its backups.
+pub(crate) async fn inspect_within<T: Send + 'static>(
+    time_limit: Duration,
+    config: BackupConfig,
+    work: impl AsyncFnOnce(&Catalog<'_>) -> Result<T, BackupTaskError> + Send + 'static,
+) -> Result<T, BackupTaskError> {
+    let inspection = run_on_thread(async move || {
+        work(&list(&config, &open(&config)?, &BackupLedger::default()).await?).await
     });
-    timeout(time_limit, retired).await.map_err(|_| BackupTaskError::TargetTimeout)?
+    timeout(time_limit, inspection).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
 
 /// Returns the intact backup with the highest number. Fails like [`list`].

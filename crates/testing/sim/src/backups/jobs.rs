@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use recovery::ledger::TARGET_BITS;
 use recovery::retention::ChainAge;
-use recovery::tree::{Ancestry, BackupNode, BackupTree, ChainRetention, Continuity, TipState};
+use recovery::tree::{
+    Ancestry, BackupNode, BackupTree, ChainRetention, Continuity, Expiry, TipState,
+};
 
 use super::{BackupRun, Job, StoredBackup};
 use crate::violation::Violation;
@@ -37,13 +39,20 @@ impl BackupRun<'_> {
             Job::Confirm(node) => self.confirm(&node)?,
             Job::Close(own_tip) => {
                 let expired = self.expired(at, own_tip);
-                for id in &expired {
+                for id in &expired.deleted {
                     self.open_chains.remove(&self.backups[id].node.chain);
                 }
                 Some(Job::Recheck(own_tip, expired))
             }
             Job::Recheck(own_tip, closed) => {
-                (self.expired(at, own_tip) == closed).then(|| Job::Delete(closed.into()))
+                (self.expired(at, own_tip) == closed).then_some(Job::Release(closed))
+            }
+            Job::Release(Expiry { released, deleted }) => {
+                for id in released {
+                    self.tally.count("backups: outlived its children");
+                    self.marks.push((id, TipState::Released));
+                }
+                Some(Job::Delete(deleted.into()))
             }
             Job::Delete(mut remaining) => {
                 let Some(id) = remaining.pop_front() else { return Ok(None) };
@@ -171,7 +180,7 @@ impl BackupRun<'_> {
         parent.map_or(self.has_pruned, |parent| is_closed(&parent.node.chain))
     }
 
-    fn expired(&mut self, at: usize, own_tip: u64) -> Vec<u64> {
+    fn expired(&mut self, at: usize, own_tip: u64) -> Expiry {
         let cluster = self.cluster(at).clone();
         let age = |node: &BackupNode| {
             let backup = &self.backups[&node.id];
@@ -194,11 +203,11 @@ impl BackupRun<'_> {
                 is_complete: tree.restore_path(last.id).is_some(),
             }
         });
-        if expired.iter().any(|node| tree.state(node.id) == TipState::Released) {
+        if expired.deleted.iter().any(|id| tree.state(*id) == TipState::Released) {
             self.tally.count("backups: released line expired");
         }
-        self.has_pruned |= !expired.is_empty();
-        expired.iter().map(|node| node.id).collect()
+        self.has_pruned |= !expired.deleted.is_empty();
+        expired
     }
 }
 
@@ -212,6 +221,7 @@ impl fmt::Display for Job {
             Self::Confirm(node) => write!(f, "confirm {:x}", node.id),
             Self::Close(own_tip) => write!(f, "prune for {:x}", own_tip),
             Self::Recheck(_, expired) => write!(f, "recheck {expired:x?}"),
+            Self::Release(expiry) => write!(f, "release {:x?}", expiry.released),
             Self::Delete(remaining) => write!(f, "delete {:x?}", remaining.front()),
         }
     }

@@ -55,29 +55,13 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
 }
 
 fn problem_finding(reason: BackupProblemKind, details: Option<&BackupProblem>) -> Finding {
-    let (id, summary, advice) = match reason {
-        BackupProblemKind::Refused => (
-            Check::BackupRefused,
-            "the backup target refuses this cluster",
-            "set --backup-encrypt-to to a key that has not leaked, or choose another target",
-        ),
-        BackupProblemKind::SecondTip => (
-            Check::BackupSecondWriter,
-            "the backup target has several tips, so a restore needs a name",
-            "if another cluster still saves there, stop it or give it a separate target; then run \
-             the command below against the cluster that you keep, which retires the other tips",
-        ),
-        BackupProblemKind::RetiredTip => (
-            Check::BackupRetention,
-            "the backups of a retired tip are kept from expiring",
-            "let these backups expire if you need none of the writes that only they have",
-        ),
-        BackupProblemKind::PruneFailed => (
-            Check::BackupRetention,
-            "expired backups cannot be deleted",
-            "allow the members to delete files in the target; they retry at least once a day",
-        ),
+    let id = match reason {
+        BackupProblemKind::Refused => Check::BackupRefused,
+        BackupProblemKind::SecondTip => Check::BackupSecondWriter,
+        BackupProblemKind::RetiredTip | BackupProblemKind::PruneFailed => Check::BackupRetention,
     };
+    let summary = reason.summary();
+    let advice = reason.advice();
     let escape_line = |line: &String| escape(line.as_bytes()).replace("\\\"", "\"");
     let evidence = details.map(|problem| problem.evidence.iter().map(escape_line).collect());
     let evidence: Vec<String> = evidence.unwrap_or_else(|| {
