@@ -96,6 +96,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let options = SaveOptions {
         full_every,
         keep_for: flags.duration("keep-for"),
+        keep_chains: retention.and_then(|it| it.chains),
         confirms_target: flags.bool("new-cluster"),
         scheduled: None,
     };
@@ -437,7 +438,7 @@ fn retention(call: &CommandCall) -> Result<Option<RetentionPolicy<'static>>, Cli
     }
     let is_enabled = chains.is_some() || !period.is_zero();
     Ok(is_enabled.then_some(RetentionPolicy {
-        chains: chains.unwrap_or(1),
+        chains,
         period,
         shortens: ShortenedBackups::None,
         own_newest: None,

@@ -101,8 +101,7 @@ pub(super) async fn force(ctx: &SetupContext<'_>, records_use: bool) -> Result<(
     });
     updated.await.map_err(|status| status.message().to_owned())?;
 
-    let has_new_cas = certificates::replace_lost_cas(&pilot, directory);
-    let has_new_cas = has_new_cas.map_err(|status| status.message().to_owned())?;
+    certificates::replace_lost_cas(&pilot, directory).map_err(|it| it.message().to_owned())?;
     if records_use {
         directory.set(FORCE_USED_MARKER, Some(FLAG))?;
     }
@@ -119,7 +118,7 @@ pub(super) async fn force(ctx: &SetupContext<'_>, records_use: bool) -> Result<(
         );
     }
     print_consequences(&pilot);
-    if has_new_cas {
+    if !directory.ca_state()?.lost.is_empty() {
         eprintln!(
             "This machine lacks the CA keys, so it has created new CAs. The old certificates keep \
              working. Give each client the new CA with `etcdctl cert issue --renew`, and then run \

@@ -13,6 +13,7 @@ use autopilot::backups;
 use member::{Config, Member};
 use nix::libc::O_NOFOLLOW;
 use nix::unistd::{Gid, Group, User, geteuid};
+use urls::Urls;
 
 use super::configuration::UNVERIFIED_MARKER;
 use super::context::{self, START, SetupContext, print_line};
@@ -28,9 +29,11 @@ pub(super) fn make_directories(config: &Config) -> Result<(), String> {
 }
 
 /// Starts a temporary member in this process. The audit log is disabled, because its file would be
-/// owned by root.
+/// owned by root. Clients must not reach the member, because it may still lack revocations.
 pub(super) async fn start_in_process(mut config: Config) -> Result<Member, String> {
     config.audit.outputs.clear();
+    config.clients.listen_urls = Urls::parse_list("https://127.0.0.1:0").expect("it is valid");
+    config.clients.http.listen_urls = None;
     Member::start(config).await.map_err(|error| error.to_string())
 }
 

@@ -40,7 +40,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
 
 async fn check_nothing_is_ahead(ctx: &SetupContext<'_>) -> Result<(), String> {
     let config = ctx.shared_config()?;
-    let progress = StandbyProgress::find(&config, &ctx.directory, &ctx.directory.peers()?).await;
+    let fingerprints = ctx.directory.ca_state()?.fingerprints();
+    let progress = StandbyProgress::find(&config, &ctx.directory.peers()?, &fingerprints).await;
     let progress = progress.map_err(|error| error.to_string())?;
     let lacks = "has writes that this standby lacks, which may include revocations";
     if let Some(url) = &progress.member_ahead {
@@ -50,15 +51,24 @@ async fn check_nothing_is_ahead(ctx: &SetupContext<'_>) -> Result<(), String> {
         ));
     }
     match (progress.backup_ahead(&config).await, config.autopilot.backups) {
+        // Either side may have writes that the other lacks, so only the operator can choose.
+        (Ok(Some(backup)), _) if backup.timeline().id != progress.timeline.id => Err(format!(
+            "backup {} of {:.0} is from a promotion or restore that this standby has not followed; \
+             if that cluster was production, restore it; `etcdctl backup list` shows both",
+            backup.name(),
+            backup.time,
+        )),
         (Ok(Some(backup)), Some(target)) => Err(format!(
             "backup {} of {:.0} with revision {} {lacks}; stop this member, move {} away, and run \
-             `etcdd init --restore {} --number={}`",
+             `etcdd init --dir {} --restore {} --number={}`{}",
             backup.number,
             backup.time,
             backup.revision,
             ctx.data_dir.display(),
+            shell_quote(&ctx.directory.0.to_string_lossy())?,
             shell_quote(&target.target)?,
-            backup.name()
+            backup.name(),
+            if backup.recipients().is_empty() { "" } else { " with --identity-file" }
         )),
         // The target may be in the lost site.
         (Err(error), _) => print_line(&format!("The backups may have later writes: {error}")),

@@ -21,7 +21,7 @@ pub(super) struct RestoreSource {
     pub(super) backup: Manifest,
     /// The revision to restore from `backup`.
     pub(super) revision: i64,
-    /// The newest intact backup that has followed `backup`, in its cluster or in a successor.
+    /// The newest intact backup of the line that production has most likely taken after `backup`.
     pub(super) newest: Manifest,
     pub(super) restore: RestoreConfig,
     /// Whether the source is a single snapshot file. Unlike a target, a file cannot also receive
@@ -96,7 +96,8 @@ pub(super) async fn select_backup(
     selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let backup = selection.backup.clone();
     let revision = selection.revision;
-    let newest = catalog.latest_successor(&backup).await?;
+    let successors = catalog.successors(&backup).await?;
+    let newest = successors.last().unwrap_or(&backup).clone();
     // Pin the selection, because the source cluster may add a backup in the meantime, and a
     // relative time such as `10m` keeps moving. A name also accepts undone revocations, so an
     // earlier point gets one only if the operator has accepted those.
@@ -109,14 +110,29 @@ pub(super) async fn select_backup(
         restore.number.get_or_insert(newest.name().to_string());
     }
     restore.source = is_snapshot.then(|| target.to_owned());
-    if continues_source && backups::was_restored_before(&selection, &newest) {
+    let repeated = successors.iter().rfind(|it| backups::was_restored_before(&selection, it));
+    if let Some(repeated) = repeated.filter(|_| continues_source) {
         eprintln!(
             "Warning: this point was restored before; the writes since then remain only in the \
              backups up to number {}",
-            newest.number
+            repeated.number
         );
     }
-    let (secrets, recipients) = read_secrets(ctx, (&store, &catalog), &backup, &newest).await?;
+    let (mut secrets, mut recipients) =
+        read_secrets(ctx, (&store, &catalog), &backup, &newest).await?;
+    // A stale clone may have saved last.
+    for other in successors.iter().rev().skip(1) {
+        let found = read_secrets(ctx, (&store, &catalog), &backup, other).await?;
+        let ca_state = |secrets: &BackupSecrets| secrets.keyring().state;
+        let known = secrets.as_ref().map(ca_state);
+        if found
+            .0
+            .as_ref()
+            .is_some_and(|it| known.is_none_or(|known| ca_state(it).is_successor_of(&known)))
+        {
+            (secrets, recipients) = found;
+        }
+    }
     let recipients = ctx.extra_flags.get(RECIPIENTS_FLAG).cloned().unwrap_or(recipients);
     Ok(Some(RestoreSource {
         config,
@@ -140,8 +156,9 @@ fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreCo
     restore
 }
 
-/// Returns the CAs and revocations from the newest backup that has them, and the recipients for new
-/// backups. The keys in an older backup may have leaked and been replaced since.
+/// Returns the CAs and revocations from the newest backup in the line of `newest` that has them,
+/// and the recipients for new backups. The keys in an older backup may have leaked and been
+/// replaced since.
 async fn read_secrets(
     ctx: &SetupContext<'_>,
     (store, catalog): (&BackupStore, &Catalog<'_>),
@@ -152,7 +169,7 @@ async fn read_secrets(
     let mut candidates = vec![newest.clone()];
     if !newest.recipients().is_empty() && !store.decrypt_cas(newest).is_ok_and(|it| !it.is_empty())
     {
-        let all = catalog.successors(restored).await?.into_iter().rev();
+        let all = catalog.line(newest).await.into_iter().rev();
         candidates = all.filter(|it| it.history() == newest.history()).collect();
     }
     let mut decrypted = None;

@@ -133,12 +133,15 @@ impl<'a> Catalog<'a> {
     pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
         // Detect a wrong private key before the download.
         self.store.decrypt_cas(backup)?;
-        let parent =
-            self.tree.get(backup.id).and_then(|node| self.tree.get(*node.parents.first()?));
-        let point = parent.map(|parent| RestorePoint::Backup(BackupName::of(parent)));
+        let point = self.parent(backup).map(|parent| RestorePoint::Backup(BackupName::of(parent)));
         self.store.open(backup).await.map_err(|error| {
             point.into_iter().fold(error, |error, it| error.or_else("the backup before".into(), it))
         })
+    }
+
+    /// Returns the backup that this one continues, if the target has it.
+    pub(crate) fn parent(&self, backup: &Manifest) -> Option<&BackupNode> {
+        self.tree.get(*self.tree.get(backup.id)?.parents.first()?)
     }
 
     /// Returns the manifests of those of these backups that can be read.
@@ -236,11 +239,17 @@ impl<'a> Catalog<'a> {
     pub(crate) async fn manifest(&self, node: &BackupNode) -> Result<Manifest, ReadFailure> {
         let path = &self.manifest_file(node).path;
         let invalid = |cause| Error::new(format!("{}: {cause}", self.store.describe(path)));
-        let backup =
-            Manifest::decode(&self.store.read(path).await?).map_err(|cause| match cause {
-                DecodeError::Format(_) => ReadFailure::Unreadable(invalid(cause.to_string())),
-                _ => ReadFailure::Damaged(invalid(cause.to_string())),
-            })?;
+        let bytes = match self.store.read(path).await {
+            // Another prune has deleted it since the listing.
+            Err(error) if matches!(self.store.exists(path).await, Ok(false)) => {
+                Err(ReadFailure::Damaged(error))
+            }
+            read => read.map_err(ReadFailure::Unreadable),
+        };
+        let backup = Manifest::decode(&bytes?).map_err(|cause| match cause {
+            DecodeError::Format(_) => ReadFailure::Unreadable(invalid(cause.to_string())),
+            _ => ReadFailure::Damaged(invalid(cause.to_string())),
+        })?;
         let is_own_data = parse_path(&backup.file, None).is_some_and(|file| {
             file.is_data() && (file.id, file.directory()) == (node.id, self.directory(node))
         });

@@ -86,6 +86,9 @@ pub(crate) struct ManifestExtension {
     /// The retention period with which the backup was saved.
     #[serde(default)]
     pub(crate) keep_for: Duration,
+    /// The number of chains that were to be kept when the backup was saved, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keep_chains: Option<u64>,
     /// Whether an incremental backup has the [settings](crate::settings).
     #[serde(default)]
     pub(crate) has_settings: bool,

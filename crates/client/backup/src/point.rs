@@ -57,13 +57,13 @@ impl fmt::Display for RestorePoint {
             Self::Newest => write!(f, "backup"),
             Self::Backup(name) => write!(f, "backup {name}"),
             Self::Revision(revision, None) => {
-                let hint = "for an earlier one, add a number to a restore or a rollback";
-                write!(f, "backup with revision {revision} in its newest line; {hint}")
+                write!(f, "backup with revision {revision} in its newest line")
             }
             Self::Revision(revision, Some(number)) => {
                 write!(f, "backup with revision {revision} up to backup {number}")
             }
-            Self::Time(time, _) => write!(f, "backup from {time} or earlier"),
+            Self::Time(time, None) => write!(f, "backup from {time} or earlier in its newest line"),
+            Self::Time(time, Some(name)) => write!(f, "backup from {time} or earlier up to {name}"),
         }
     }
 }

@@ -19,8 +19,9 @@ use crate::store::BackupStore;
 /// newest.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionPolicy<'a> {
-    /// The minimum number of chains to keep.
-    pub chains: u64,
+    /// The minimum number of chains to keep. The default is the highest that an otherwise expired
+    /// backup records.
+    pub chains: Option<u64>,
     /// How far back the cluster must stay restorable to any point in time.
     pub period: Duration,
     /// The backups to which `period` applies even if they record a longer one.
@@ -140,17 +141,21 @@ impl Catalog<'_> {
         };
         let last_id = |chain: &[&BackupNode]| chain[chain.len() - 1].id;
         let mut retentions = BTreeMap::new();
+        let mut recorded_chains = None;
         for tip in self.tips_in(TipState::Released).map(|tip| tip.id).chain([own]) {
             for chain in self.tree.chains(tip) {
                 let last = self.last_intact(&chain).await?;
-                let retention = self.retention(&chain, last.as_ref(), policy, now).await?;
+                let (retention, chains) =
+                    self.retention(&chain, last.as_ref(), policy, now).await?;
+                recorded_chains = recorded_chains.max(chains.filter(|_| tip == own));
                 retentions.insert(last_id(&chain), retention);
                 if tip == own && retention.is_complete {
                     plan.remaining = last;
                 }
             }
         }
-        let chains_min = usize::try_from(policy.chains).unwrap_or(usize::MAX);
+        let chains_min =
+            usize::try_from(policy.chains.or(recorded_chains).unwrap_or(1)).unwrap_or(usize::MAX);
         plan.expiry = self.tree.expired(own, chains_min, |chain| retentions[&last_id(chain)]);
         let expired = plan.expiry.deleted.iter().filter_map(|id| self.tree.get(*id));
         plan.files = expired.map(|node| self.manifest_file(node).clone()).collect();
@@ -158,18 +163,22 @@ impl Catalog<'_> {
         Ok(plan)
     }
 
-    /// Describes a chain. `last` is its last intact manifest, without which it is useless.
+    /// Describes a chain, and returns the number of chains that it asks to keep. `last` is its last
+    /// intact manifest, without which it is useless.
     async fn retention(
         &self,
         chain: &[&BackupNode],
         last: Option<&Manifest>,
         policy: RetentionPolicy<'_>,
         now: Timestamp,
-    ) -> Result<ChainRetention, Error> {
+    ) -> Result<(ChainRetention, Option<u64>), Error> {
         let Some(last) = last else {
             let age = ChainAge { wall: Duration::MAX, monotonic: None };
             let keep_for = policy.period;
-            return Ok(ChainRetention { start: age, end: age, keep_for, is_complete: false });
+            return Ok((
+                ChainRetention { start: age, end: age, keep_for, is_complete: false },
+                None,
+            ));
         };
         let age = |time, clock_ms| ChainAge {
             wall: wall_age(now, time),
@@ -177,6 +186,7 @@ impl Catalog<'_> {
         };
         let end = age(last.time, last.clock().elapsed_ms);
         let mut keep_for = policy.period;
+        let mut keep_chains = None;
         // Read the other manifests only until one keeps the chain.
         let mut backups = self.manifests(chain.iter().rev().copied());
         while policy.shortens != ShortenedBackups::All
@@ -184,17 +194,17 @@ impl Catalog<'_> {
             && let Some(read) = backups.next().await
         {
             match read {
-                Ok(backup) => keep_for = keep_for.max(policy.shortens.recorded_period(&backup)),
+                Ok(backup) => {
+                    keep_for = keep_for.max(policy.shortens.recorded_period(&backup));
+                    keep_chains = keep_chains.max(backup.extension.keep_chains);
+                }
                 Err(ReadFailure::Damaged(_)) => {}
                 Err(ReadFailure::Unreadable(error)) => return Err(error),
             }
         }
-        Ok(ChainRetention {
-            start: age(last.chain.began, last.clock().chain_began_ms),
-            end,
-            keep_for,
-            is_complete: self.is_complete(last).await?,
-        })
+        let start = age(last.chain.began, last.clock().chain_began_ms);
+        let is_complete = self.is_complete(last).await?;
+        Ok((ChainRetention { start, end, keep_for, is_complete }, keep_chains))
     }
 
     /// Returns the files that no backup needs once the manifests of `expired` are deleted. These

@@ -31,6 +31,8 @@ pub struct SaveOptions<'a> {
     pub full_every: Duration,
     /// The retention period that the backup records.
     pub keep_for: Duration,
+    /// The number of chains to keep, which the backup records too.
+    pub keep_chains: Option<u64>,
     /// Whether an operator has [confirmed](Manifest::is_target_confirmed) the target.
     pub confirms_target: bool,
     /// Set if a member saves the backup on its schedule.
@@ -263,6 +265,7 @@ impl SaveAttempt<'_> {
             manual: options.scheduled.is_none().then_some(manual),
             further_parents: node.parents[first_parent..].to_vec(),
             keep_for: options.keep_for,
+            keep_chains: options.keep_chains,
             has_settings: contents.has_settings,
             ..ManifestExtension::default()
         };

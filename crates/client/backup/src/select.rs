@@ -79,7 +79,7 @@ impl Catalog<'_> {
             RestorePoint::Revision(revision, _) => self.find_by_revision(last, revision).await?,
             RestorePoint::Time(time, name) => self.find_by_time(last, time, name).await?,
         };
-        let mut selection = found.ok_or_else(|| self.not_found(point))?;
+        let Some(mut selection) = found else { return Err(self.not_in_line(point).await) };
         let Manifest { id, number, .. } = selection.backup;
         selection.is_of_earlier_history =
             !self.tips_in(TipState::Live).any(|tip| self.descends_from(tip, id))
@@ -142,16 +142,26 @@ impl Catalog<'_> {
         Error::new(format!("{} has no {point}", self.store.describe("")))
     }
 
+    /// Returns the error for a point that its line lacks. It offers the lines that have a revision.
+    async fn not_in_line(&self, point: RestorePoint) -> Error {
+        let mut error = self.not_found(point);
+        let RestorePoint::Revision(revision, None) = point else { return error };
+        for tip in self.tree.tips().into_iter().rev().take(ALTERNATIVES_MAX) {
+            if let Ok(Some(found)) = self.find_by_revision(tip, revision).await {
+                error = error.or_else(found.backup.describe(), found.point());
+            }
+        }
+        error
+    }
+
     async fn select_entire(&self, node: &BackupNode) -> Result<BackupSelection, Error> {
         match self.manifest(node).await {
             Ok(backup) => Ok(BackupSelection::entire_backup(backup)),
             Err(ReadFailure::Unreadable(error)) => Err(error),
-            Err(ReadFailure::Damaged(error)) => {
-                Err(match self.last_intact(&self.tree.line(node.id)).await? {
-                    Some(it) => Error::inexact(error.to_string(), RestorePoint::Backup(it.name())),
-                    None => error,
-                })
-            }
+            Err(ReadFailure::Damaged(error)) => Err(match self.newest_in(node).await? {
+                Some(it) => Error::inexact(error.to_string(), RestorePoint::Backup(it.name())),
+                None => error,
+            }),
         }
     }
 
@@ -160,7 +170,7 @@ impl Catalog<'_> {
     async fn is_suspect(&self, backup: &Manifest) -> Result<bool, Error> {
         let tips = self.tree.tips().into_iter();
         for tip in tips.filter(|tip| tip.id != backup.id && self.descends_from(tip, backup.id)) {
-            let reporter = self.last_intact(&self.tree.line(tip.id)).await?;
+            let reporter = self.newest_in(tip).await?;
             if let Some(reporter) = reporter.filter(|it| !it.provenance().corruptions.is_empty())
                 && self.chain(backup).await?.iter().any(|part| reporter.distrusts(part))
             {

@@ -28,10 +28,10 @@ pub(crate) fn has_settings(backup: &Manifest) -> bool {
 
 impl Catalog<'_> {
     /// Returns the encoded registry of `settings`, which belong to the backup `restored`, with the
-    /// revocations of all its successors, and the CA certificates of the latest. Returns `None` if
-    /// the cluster issues no certificates.
+    /// revocations of all [later tips](Self::later_tips), and their newest CA certificates. Returns
+    /// `None` if the cluster issues no certificates.
     ///
-    /// If a successor cannot be read, adds the reason to `failures`, and uses the one before it.
+    /// If a later backup cannot be read, adds the reason to `failures`, and uses the one before it.
     pub(crate) async fn updated_registry(
         &self,
         restored: &Manifest,
@@ -41,34 +41,35 @@ impl Catalog<'_> {
         // Only a cluster from `etcdd init` has machines.
         let registry = read_registry(settings)?.filter(|it| !it.machines.is_empty());
         let Some(mut registry) = registry else { return Ok(None) };
-        let lines = self.successor_lines(restored).await.map_err(|error| failures.push(error));
-        for line in lines.into_iter().flatten() {
-            let Some(later) = self.changed_registry(&line, restored, failures).await else {
-                continue;
-            };
-            registry.adopt_revocations(&later);
-            if !later.ca_state.is_empty() {
-                registry.ca_state = later.ca_state;
+        let tips = self.later_tips(restored).await.map_err(|error| failures.push(error));
+        for tip in tips.into_iter().flatten() {
+            if let Some(later) = self.changed_registry(tip, restored, failures).await {
+                registry.adopt_revocations(&later);
+                if ca_version(&later) >= ca_version(&registry) {
+                    registry.ca_state = later.ca_state;
+                }
             }
         }
         Ok(Some(registry.encode_to_vec()))
     }
 
-    /// Returns the newest readable registry in `line`, unless that of `restored` is the same.
+    /// Returns the newest readable registry in the line of `tip`, unless it is older than
+    /// `restored`, or the same.
     async fn changed_registry(
         &self,
-        line: &[&BackupNode],
+        tip: &BackupNode,
         restored: &Manifest,
         failures: &mut Vec<Error>,
     ) -> Option<Registry> {
-        let later = line.iter().rev().take_while(|node| node.id != restored.id);
-        let mut later = self.manifests(later.copied());
+        let line = self.tree.line(tip.id).into_iter().rev().take_while(|it| it.id != restored.id);
+        let mut later = self.manifests(line.filter(|node| node.number >= restored.number));
         while let Some(read) = later.next().await {
             let Ok(backup) = read.map_err(|failure| failures.push(failure.into())) else {
                 continue;
             };
-            if backup.origin.registry_version == restored.origin.registry_version
-                && !backup.timeline().compare(restored.timeline()).differs()
+            if backup.origin.registry_version.is_none()
+                || backup.origin.registry_version == restored.origin.registry_version
+                    && !backup.timeline().compare(restored.timeline()).differs()
             {
                 break;
             }
@@ -77,10 +78,17 @@ impl Catalog<'_> {
                     Ok(registry) => return registry,
                     Err(error) => failures.push(error),
                 }
+            } else if self.parent(&backup).is_none() {
+                failures.push(Error::new(format!("a backup before {} is missing", backup.name())));
             }
         }
         None
     }
+}
+
+/// Returns how many steps of CA rotations a registry has seen.
+fn ca_version(registry: &Registry) -> Option<u64> {
+    registry.ca_state.parse::<serde_json::Value>().ok()?["version"].as_u64()
 }
 
 fn read_registry(settings: &BoltInput) -> Result<Option<Registry>, Error> {

@@ -211,7 +211,7 @@ impl BackupStore {
                 fs::exists(path.join(name)).map_err(Error::file("find", &path.join(name)))
             }
             StoreLocation::Bucket(bucket) => bucket.exists(name).await,
-            StoreLocation::Snapshot(_) => Ok(false),
+            StoreLocation::Snapshot(_) => Ok(name == flat::manifest_path(1)),
         }
     }
 

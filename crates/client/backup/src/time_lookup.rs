@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use jiff::Timestamp;
 use recovery::retention::select_by_time;
 use recovery::times::{AmbiguityCause, AmbiguousTime, TimeMap};
-use recovery::tree::BackupNode;
+use recovery::tree::{BackupNode, TipState};
 
 use crate::catalog::Catalog;
 use crate::error::{Error, ReadFailure};
@@ -46,7 +46,11 @@ impl Catalog<'_> {
         if name.is_some() {
             return found;
         }
-        for tip in self.tree.tips().into_iter().filter(|tip| !self.descends_from(tip, last.id)) {
+        let mut tips = self.tree.tips();
+        // A released line, such as an archive, is only a fallback.
+        let is_found = matches!(found, Ok(Some(_)));
+        tips.retain(|tip| !is_found || self.tree.state(tip.id) != TipState::Released);
+        for tip in tips.into_iter().filter(|tip| !self.descends_from(tip, last.id)) {
             replaced.extend(self.histories(tip).await?);
         }
         let mut points = Vec::from_iter(found.iter().flatten().map(BackupSelection::point));

@@ -1,6 +1,7 @@
 //! The tips of a target: which cluster continues them, what an operator is told about them, and how
 //! they are retired.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::autopilotpb::BackupProblem;
@@ -99,7 +100,7 @@ impl Catalog<'_> {
         let Some(newest) = self.tree.ancestry(writer.ledger, &comparisons).parent else {
             return Ok(None);
         };
-        self.last_intact(&self.tree.line(newest.id)).await
+        self.newest_in(&newest).await
     }
 
     /// Returns the problem with the tips that needs an operator, if any. Its suggested command uses
@@ -125,15 +126,22 @@ impl Catalog<'_> {
         recipients.pop_first().filter(|_| recipients.is_empty()).unwrap_or_default().to_vec()
     }
 
-    /// Retires the live tips that [follow](Self::successor_tips) a restored or promoted cluster's
-    /// data, which has this timeline, and continues this backup.
+    /// Retires the live tips that a restored or promoted cluster with this timeline replaces: those
+    /// that descend from the backup that it continues, or the only one, unless that is unrelated.
     pub async fn retire_replaced(
         &self,
         timeline: &Timeline,
         continued: Option<&Manifest>,
     ) -> Result<(), Error> {
-        let tips = self.successor_tips(timeline, continued).await?.into_iter();
-        self.mark(tips.filter(|tip| self.is_live(tip)), TipState::Retired).await
+        let descends =
+            |tip: &&BackupNode| continued.is_some_and(|it| self.descends_from(tip, it.id));
+        let mut replaced = Vec::from_iter(self.tips_in(TipState::Live).filter(descends));
+        if let Some(tip) = self.only_live_tip()
+            && self.newest_in(tip).await?.is_some_and(|it| is_related(&it, timeline))
+        {
+            replaced = vec![tip];
+        }
+        self.mark(replaced.into_iter(), TipState::Retired).await
     }
 
     /// Lets the lines of all retired tips expire. Returns the number of backups in them.
@@ -152,49 +160,43 @@ impl Catalog<'_> {
     pub async fn live_backups(&self) -> Result<Vec<Manifest>, Error> {
         let mut backups = Vec::new();
         for tip in self.tips_in(TipState::Live).rev().take(TIPS_MAX) {
-            backups.extend(self.last_intact(&self.tree.line(tip.id)).await?);
+            backups.extend(self.newest_in(tip).await?);
         }
         Ok(backups)
     }
 
-    /// Returns the tips that descend from `backup`, and the only live one if its cluster is related
-    /// to `timeline`. The last is the one that production has taken, as far as the target shows.
-    async fn successor_tips(
-        &self,
-        timeline: &Timeline,
-        backup: Option<&Manifest>,
-    ) -> Result<Vec<&BackupNode>, Error> {
-        let mut tips = self.tree.tips();
-        tips.retain(|tip| backup.is_some_and(|backup| self.descends_from(tip, backup.id)));
-        tips.sort_by_key(|tip| self.is_live(tip));
-        if let Some(only_live) = self.only_live_tip().filter(|tip| !tips.contains(tip))
-            && let Some(newest) = self.last_intact(&self.tree.line(only_live.id)).await?
-            && newest.timeline().compare(timeline) != TimelineRelation::Unrelated
-        {
-            tips.push(only_live);
+    /// Returns the tips that were saved after `backup` or are that backup, except those of
+    /// unrelated clusters. The last is the one that production has most likely saved.
+    pub(crate) async fn later_tips(&self, backup: &Manifest) -> Result<Vec<&BackupNode>, Error> {
+        let mut later = Vec::new();
+        for tip in self.tree.tips().into_iter().filter(|tip| tip.number >= backup.number) {
+            if self.descends_from(tip, backup.id)
+                || self.newest_in(tip).await?.is_some_and(|it| is_related(&it, backup.timeline()))
+            {
+                later.push(tip);
+            }
         }
-        Ok(tips)
+        later.sort_by_key(|tip| Reverse(self.tree.state(tip.id)));
+        Ok(later)
     }
 
-    /// Returns the lines of the [tips that follow](Self::successor_tips) `backup`.
-    pub(crate) async fn successor_lines(
-        &self,
-        backup: &Manifest,
-    ) -> Result<Vec<Vec<&BackupNode>>, Error> {
-        let tips = self.successor_tips(backup.timeline(), Some(backup)).await?;
-        Ok(tips.into_iter().map(|tip| self.tree.line(tip.id)).collect())
-    }
-
-    /// Returns the readable backups in the line of [`latest_successor`](Self::latest_successor).
+    /// Returns the newest intact backup in the line of each [later tip](Self::later_tips).
     pub async fn successors(&self, backup: &Manifest) -> Result<Vec<Manifest>, Error> {
-        Ok(self.readable(self.successor_lines(backup).await?.pop().unwrap_or_default()).await)
+        let mut successors = Vec::new();
+        for tip in self.later_tips(backup).await? {
+            successors.extend(self.newest_in(tip).await?);
+        }
+        Ok(successors)
     }
 
-    /// Returns the newest intact backup that has followed `backup` in its cluster, or in the
-    /// cluster that has replaced it.
-    pub async fn latest_successor(&self, backup: &Manifest) -> Result<Manifest, Error> {
-        let line = self.successor_lines(backup).await?.pop().unwrap_or_default();
-        Ok(self.last_intact(&line).await?.unwrap_or_else(|| backup.clone()))
+    /// Returns the readable backups in the line of `last`, oldest first.
+    pub async fn line(&self, last: &Manifest) -> Vec<Manifest> {
+        self.readable(self.tree.line(last.id)).await
+    }
+
+    /// Returns the newest intact backup in the line of `node`.
+    pub(crate) async fn newest_in(&self, node: &BackupNode) -> Result<Option<Manifest>, Error> {
+        self.last_intact(&self.tree.line(node.id)).await
     }
 
     /// Returns the highest revision at a tip. A line that cannot be read does not count, because
@@ -202,7 +204,7 @@ impl Catalog<'_> {
     pub async fn highest_revision(&self) -> i64 {
         let mut highest = 0;
         for tip in self.tree.tips().into_iter().rev().take(TIPS_MAX) {
-            let newest = self.last_intact(&self.tree.line(tip.id)).await;
+            let newest = self.newest_in(tip).await;
             highest = newest.into_iter().flatten().map(|it| it.revision).fold(highest, i64::max);
         }
         highest
@@ -218,7 +220,7 @@ impl Catalog<'_> {
         let tips = tips.filter(|tip| !writer.links_backups || !is_committed(tip.id));
         let mut unlinked = Vec::new();
         for tip in tips.take(TIPS_MAX) {
-            let newest = self.last_intact(&self.tree.line(tip.id)).await?;
+            let newest = self.newest_in(tip).await?;
             unlinked.extend(newest.map(|newest| (tip.id, newest)));
         }
         Ok(unlinked)
@@ -237,10 +239,6 @@ impl Catalog<'_> {
     pub(crate) fn only_live_tip(&self) -> Option<&BackupNode> {
         let mut tips = self.tips_in(TipState::Live);
         tips.next().filter(|_| tips.next().is_none())
-    }
-
-    fn is_live(&self, tip: &BackupNode) -> bool {
-        self.tree.state(tip.id) == TipState::Live
     }
 
     pub(crate) fn tips_in(&self, state: TipState) -> impl DoubleEndedIterator<Item = &BackupNode> {
@@ -262,4 +260,8 @@ impl Catalog<'_> {
         }
         Ok(())
     }
+}
+
+fn is_related(backup: &Manifest, timeline: &Timeline) -> bool {
+    backup.timeline().compare(timeline) != TimelineRelation::Unrelated
 }

@@ -110,12 +110,12 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
 }
 
 /// Gives the only voter of a forced cluster new CAs, unless it has the keys of the trusted ones.
-/// Returns whether it has created them. The member need not run with the autopilot.
+/// The member need not run with the autopilot.
 ///
 /// # Errors
 ///
 /// Returns an error if the machine's files cannot be written.
-pub fn replace_lost_cas(pilot: &Pilot, directory: &MachineDir) -> Result<bool, Status> {
+pub fn replace_lost_cas(pilot: &Pilot, directory: &MachineDir) -> Result<(), Status> {
     if let Some(recorded) = recorded_ca_state(&pilot.registry_and_members().0) {
         directory.advance_ca_state(&recorded).map_err(Status::internal)?;
     }

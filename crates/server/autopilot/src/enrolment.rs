@@ -148,6 +148,18 @@ pub async fn find_cluster(
     peers: &[Url],
     fingerprints: &[String],
 ) -> Result<(Url, PublicClusterInfo), EnrolmentError> {
+    let members = find_members(peers, fingerprints).await?.into_iter();
+    let best = members.max_by_key(|(_, info)| {
+        (info.has_quorum, fingerprints.iter().any(|it| info.is_pinned_by(it)))
+    });
+    Ok(best.expect("finding no member is an error"))
+}
+
+/// Like [`find_cluster`], but returns all such peers.
+pub(crate) async fn find_members(
+    peers: &[Url],
+    fingerprints: &[String],
+) -> Result<Vec<(Url, PublicClusterInfo)>, EnrolmentError> {
     let connector = &enrolment_connector(None);
     let fetch = |url| async move {
         enrolment_client(connector, url).send::<PublicClusterInfo>(CLUSTER_INFO_PATH, None).await
@@ -187,12 +199,7 @@ pub async fn find_cluster(
     } else {
         EnrolmentError::Unavailable
     };
-    matching
-        .into_iter()
-        .max_by_key(|(_, info)| {
-            (info.has_quorum, fingerprints.iter().any(|it| info.is_pinned_by(it)))
-        })
-        .ok_or_else(|| make_error(failures.join("; ")))
+    if matching.is_empty() { Err(make_error(failures.join("; "))) } else { Ok(matching) }
 }
 
 /// Performs step 2 of the protocol: requests certificates, and stores them in `directory`. The

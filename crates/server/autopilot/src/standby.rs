@@ -7,7 +7,6 @@ use backup::Manifest;
 use config::Config;
 use datadir::Parts;
 use metrics::Page;
-use pki::MachineDir;
 use recovery::{Timeline, TimelineRelation};
 use state::Level;
 use tokio::time::{sleep, timeout};
@@ -17,7 +16,8 @@ use units::NodeId;
 use urls::Url;
 
 use crate::backups::{BackupTaskError, inspect_within};
-use crate::lineage::{fetch_cluster_info, recorded_timeline};
+use crate::enrolment::find_members;
+use crate::lineage::recorded_timeline;
 use crate::pilot::Pilot;
 
 /// The pause between two measurements of the lag, and so its resolution.
@@ -26,30 +26,34 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How far a standby has followed its cluster. A promotion loses all later writes, including
 /// revocations.
 pub struct StandbyProgress {
-    timeline: Timeline,
+    /// The standby's timeline.
+    pub timeline: Timeline,
     index: u64,
     /// The peer URL of the reachable member that is furthest ahead of the standby, if any.
-    pub member_ahead: Option<String>,
+    pub member_ahead: Option<Url>,
 }
 
 impl StandbyProgress {
-    /// Asks the standby and its `peers` for their progress. If the standby's member does not
-    /// respond, reads its data directory.
+    /// Asks the standby and its `peers`, which have had a CA with one of these `fingerprints`. If
+    /// the standby's member does not respond, reads its data directory.
     ///
     /// # Errors
     ///
     /// Returns an error if the data directory cannot be read.
     pub async fn find(
         config: &Config,
-        directory: &MachineDir,
         peers: &[Url],
+        fingerprints: &[String],
     ) -> Result<Self, datadir::Error> {
         let storage = &config.storage;
         let timeline = recorded_timeline(&storage.data_dir)?;
-        let mut members = fetch_cluster_info(directory, peers).await;
+        // After the loss of a site, it is normal that no peer responds.
+        let mut members = find_members(peers, fingerprints).await.unwrap_or_default();
         members.retain(|(_, info)| info.lineage.timeline == timeline.id);
-        let own_urls = config.peers.advertise_urls.to_strings();
-        let index = match members.iter().find(|(url, _)| own_urls.contains(url)) {
+        let index = match members
+            .iter()
+            .find(|(url, _)| config.peers.advertise_urls.iter().any(|own| own == url))
+        {
             Some((_, own)) => own.applied_index,
             None => {
                 let wal_dir = storage.wal_dir.as_deref();
@@ -61,7 +65,8 @@ impl StandbyProgress {
         Ok(Self { timeline, index, member_ahead: member_ahead.map(|(url, _)| url) })
     }
 
-    /// Returns the newest backup of a live line that has writes which the standby lacks.
+    /// Returns the newest backup of a live line that has writes which the standby lacks. Prefers
+    /// the standby's own timeline to one that was forked from it.
     ///
     /// # Errors
     ///
@@ -71,10 +76,17 @@ impl StandbyProgress {
         let live = inspect_within(config.request_timeout(), target, async |catalog| {
             Ok(catalog.live_backups().await?)
         });
-        Ok(live.await?.into_iter().find(|backup| match self.timeline.compare(backup.timeline()) {
-            TimelineRelation::Same => backup.raft_index() > self.index,
-            relation => relation == TimelineRelation::Ancestor,
-        }))
+        let mut ahead = Vec::new();
+        for backup in live.await? {
+            match self.timeline.compare(backup.timeline()) {
+                TimelineRelation::Same if backup.raft_index() > self.index => {
+                    return Ok(Some(backup));
+                }
+                TimelineRelation::Ancestor => ahead.push(backup),
+                _ => {}
+            }
+        }
+        Ok(ahead.into_iter().next())
     }
 }
 

@@ -317,25 +317,6 @@ impl StoppedMember {
     }
 }
 
-/// Returns the index of the last Raft entry that a stopped member has. Like a start of the member,
-/// this may repair the end of its log.
-///
-/// # Errors
-///
-/// Fails if a server is using the directory, or if the directory is empty or damaged.
-pub fn last_index(parts: &Parts, root: &Path, wal_dir: Option<&Path>) -> Result<Index, Error> {
-    let StoppedMember { root, stores, log, engine } = StoppedMember::find(parts, root, wal_dir)?;
-    check_stores_exist(&stores, &log, &engine)?;
-    let read = || {
-        let backend = stores.engine.open_for_tools(&engine).map_err(Error::Engine)?;
-        let progress = engine_progress(&root.join("member"), &*backend)?;
-        let opened = stores.log.open_for_engine(&log_site(&log), &progress);
-        Ok(opened.map_err(Error::Raftlog)?.last.index)
-    };
-    let index = read();
-    crate::restore_ownership(&root, wal_dir).and(index)
-}
-
 /// The name of the in-memory engine, and of the in-memory Raft log.
 const IN_MEMORY: &str = "memory";
 
@@ -370,7 +351,11 @@ pub(crate) fn check_durable(stores: &ChosenStores) -> Result<(), Error> {
     Err(not_durable_error(&volatile_flag))
 }
 
-fn check_stores_exist(stores: &ChosenStores, log: &Path, engine: &Path) -> Result<(), Error> {
+pub(crate) fn check_stores_exist(
+    stores: &ChosenStores,
+    log: &Path,
+    engine: &Path,
+) -> Result<(), Error> {
     let problem = if !stores.log.is_there(&log_site(log)).map_err(Error::Raftlog)? {
         format!(
             "the raft log in {} is missing: if it is in another directory, set --wal-dir to that",

@@ -39,6 +39,7 @@ mod directory;
 mod error;
 pub mod etcd;
 mod journal_member_data;
+mod last_index;
 mod log;
 mod machine;
 mod ownership;
@@ -51,13 +52,14 @@ mod state_copy;
 mod target;
 mod times_file;
 
-pub use convert::{Conversion, Converted, last_index};
+pub use convert::{Conversion, Converted};
 pub use directory::{
     DataDir, DataDirLock, DataLocation, StoreNames, raise_descriptors_max, salvage_hint,
     shell_quote,
 };
 pub use error::{Error, Unavailable};
 pub use journal_member_data::JournalMemberData;
+pub use last_index::last_index;
 pub use ownership::restore_ownership;
 pub use parts::{
     Choices, ChosenStores, EnginePart, JournalConnector, JournalLocation, JournalPart, Journals,

@@ -212,8 +212,9 @@ mod tests {
             }
         }
         let situations = Vec::from_iter(tally.iter().map(|(what, _)| &what["backups: ".len()..]));
-        let expected = "cloned, drill, expired, forced, outlived its children, overtaken by a prune, \
-            released line expired, repaired, restored, rolled back, second tip, several parents";
+        let expected = "cloned, drill, expired, forced, outlived its children, \
+            overtaken by a prune, released line expired, repaired, \
+            restored, rolled back, second tip, several parents";
         assert_eq!(situations.join(", "), expected);
     }
 }

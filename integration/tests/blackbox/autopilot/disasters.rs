@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Cluster, Machine, Member, Server};
+use integration::{Cluster, Etcdctl, Machine, Member, Server};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -202,7 +202,8 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     let number = etcdctl.run(&["backup", "list", target]).lines().count();
     member.add_flag(format!("--autopilot-restore-number={number}"));
     member.kill();
-    member.wipe();
+    let old_disk = member.data_dir.with_extension("old");
+    fs::rename(&member.data_dir, &old_disk).unwrap();
     member.start();
     assert!(put_and_wait_for_backup(&etcdctl, "second", target) > revision);
     member.kill();
@@ -210,6 +211,16 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     member.fail_to_start(&["was restored before"]);
     member.remove_flags("--autopilot-restore-number");
     member.add_flag("--autopilot-restore-time=0s".into());
+    member.fail_to_start(&["was restored before"]);
+
+    // The replaced cluster saves last.
+    member.remove_flags("--autopilot-restore-time");
+    member.add_flag(format!("--autopilot-restore-number={number}"));
+    copy(&old_disk, &member.data_dir);
+    member.start();
+    put_and_wait_for_backup(&etcdctl, "stale", target);
+    member.kill();
+    member.wipe();
     member.fail_to_start(&["was restored before"]);
 }
 
@@ -370,8 +381,7 @@ fn an_earlier_unencrypted_backup_brings_back_no_revoked_certificate_and_no_retir
     fs::remove_dir_all(machine.stop().file("data")).unwrap();
     let restore = ["--restore", &target, "--number=1"];
     machine.init(&restore);
-    let listed = etcdctl.run(&["cert", "list"]);
-    assert!(listed.lines().any(|it| it.contains("app") && it.contains("revoked")), "{listed}");
+    check_is_revoked(&etcdctl, "app");
 
     machine.stop();
     copy(&machine.file(""), old.as_ref());
@@ -406,26 +416,60 @@ fn only_a_name_restores_a_point_whose_later_revocations_are_unreadable() {
 }
 
 #[test]
-fn a_clone_that_has_saved_last_does_not_undo_the_revocations_of_production() {
+fn a_clone_that_has_saved_last_undoes_no_revocation_and_no_rotation() {
     let mut machine = Machine::new("a");
     let backups = TempDir::new().unwrap();
     let [target, users, clone] =
         ["target", "users", "clone"].map(|it| backups.path().join(it).display().to_string());
+    let [key, _] = identity_files(backups.path());
+    let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
     machine.init(&[]);
     let etcdctl = machine.etcdctl();
     etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
-    etcdctl.run(&["backup", "save", &target]);
+    etcdctl.run(&save);
     copy(&machine.stop().file(""), clone.as_ref());
     machine.spawn(&["init"]).wait_for(READY_LINE);
     etcdctl.run(&["cert", "revoke", "app"]);
-    etcdctl.run(&["backup", "save", &target]);
+    rotate(&etcdctl, &["start", "reissue"], &[]);
+    rotate(&etcdctl, &["finish"], &["--yes"]);
+    etcdctl.run(&save);
+    let new_ca = fs::read(machine.file("ca.crt")).unwrap();
     copy(clone.as_ref(), &machine.stop().file(""));
     machine.spawn(&["init"]).wait_for(READY_LINE);
-    etcdctl.run(&["backup", "save", &target]);
-    fs::remove_dir_all(machine.stop().file("data")).unwrap();
-    machine.init(&["--restore", &target, "--number=1"]);
-    let listed = etcdctl.run(&["cert", "list"]);
-    assert!(listed.lines().any(|it| it.contains("app") && it.contains("revoked")), "{listed}");
+    etcdctl.run(&save);
+    fs::remove_dir_all(machine.stop().file("")).unwrap();
+    machine.init(&["--restore", &target, "--number=1", "--identity-file", &key]);
+    assert_eq!(fs::read(machine.file("ca.crt")).unwrap(), new_ca);
+    check_is_revoked(&etcdctl, "app");
+}
+
+#[test]
+fn an_archive_gets_the_revocations_of_lines_that_are_not_its_descendants() {
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let [target, users] =
+        ["target", "users"].map(|it| backups.path().join(it).display().to_string());
+    machine.init(&[]);
+    let etcdctl = machine.etcdctl();
+    etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
+    etcdctl.run(&["backup", "save", &target, "--keep-for=1h"]);
+    etcdctl.run(&["cert", "revoke", "app"]);
+    (0..2)
+        .for_each(|_| drop(etcdctl.run(&["backup", "save", &target, "--full", "--keep-for=1ns"])));
+    // The first restore leaves no live tip.
+    for _ in 0..2 {
+        fs::remove_dir_all(machine.stop().file("data")).unwrap();
+        let restore = ["init", "--restore", &target, "--number=1", "--start=false"];
+        integration::succeed(&mut machine.command(&restore));
+    }
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    check_is_revoked(&etcdctl, "app");
+}
+
+#[track_caller]
+fn check_is_revoked(etcdctl: &Etcdctl, user: &str) {
+    let listed = etcdctl.run(&["cert", "list", "--all"]);
+    assert!(listed.lines().any(|it| it.contains(user) && it.contains("revoked")), "{listed}");
 }
 
 #[test]

@@ -6,8 +6,12 @@ use harness::READY_LINE;
 use integration::{Etcdctl, Machine, WAIT_MAX, eventually};
 use tempfile::TempDir;
 
-use super::{append_setting, check_fails, new_token, put_and_wait_for_backup, wait_for_line};
-use crate::doctor::{Report, commands_in};
+use super::{
+    append_setting, check_fails, contains_on_disk, new_token, put_and_wait_for_backup, rotate,
+    wait_for_line,
+};
+use crate::doctor::{Report, commands_in, shell};
+use crate::stale_logs::copy;
 
 /// Starts a voter with these member flags, and a standby.
 fn voter_and_standby(flags: &[&str]) -> [Machine; 2] {
@@ -98,8 +102,9 @@ fn a_standby_that_is_behind_a_backup_is_restored_instead_of_promoted() {
     let mut standby = standby_behind_backup(&backups.path().display().to_string());
     let refusal = standby.spawn(&["promote"]).wait_for("has writes that this standby lacks");
     fs::remove_dir_all(standby.file("data")).unwrap();
-    let restore = Vec::from_iter(commands_in(&refusal).next().unwrap().split(' ').skip(1));
-    standby.spawn(&restore).wait_for(READY_LINE);
+    let restore = commands_in(&refusal).next().unwrap();
+    integration::succeed(&mut shell(&format!("{restore} --start=false")));
+    standby.spawn(&["init"]).wait_for(READY_LINE);
     assert_eq!(standby.etcdctl().run(&["get", "lost"]), "lost\nprecious\n");
     standby.spawn(&["promote"]).wait_for("is not a standby");
 }
@@ -127,6 +132,35 @@ fn of_two_standbys_only_the_one_that_is_ahead_is_promoted() {
     behind.spawn(&["promote"]).wait_for("on that machine, run `etcdd promote`");
     behind.spawn(&["join"]).wait_for("serving peer traffic");
     ahead.spawn(&["promote"]).wait_for("The standby had reached revision 2.");
+}
+
+#[test]
+fn a_member_that_is_ahead_is_found_although_the_standby_has_missed_its_new_cas() {
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    let mut replica = Machine::new("c");
+    replica.spawn(&["join", &new_token(&voter.etcdctl()), "--standby"]).wait_for(READY_LINE);
+    let address = format!("{}:{}", replica.host, replica.port + 1);
+    harness::until("it knows the replica", || contains_on_disk(&standby.file("peers"), &address));
+    standby.stop();
+    rotate(&voter.etcdctl(), &["start"], &[]);
+    eventually(WAIT_MAX, "reissue", || voter.etcdctl().try_run(&["ca", "reissue", "--force"]));
+    can_write(&replica.etcdctl());
+    voter.stop();
+    standby.spawn(&["promote"]).wait_for("has writes that this standby lacks");
+}
+
+#[test]
+fn the_backups_of_an_abandoned_promotion_are_not_recommended() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [mut voter, mut standby] = voter_and_standby(&["--backup-target", target]);
+    voter.stop();
+    let before = backups.path().join("before");
+    copy(&standby.stop().file(""), &before);
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    standby.etcdctl().run(&["backup", "save", target]);
+    copy(&before, &standby.stop().file(""));
+    standby.spawn(&["promote"]).wait_for("that this standby has not followed");
 }
 
 #[test]

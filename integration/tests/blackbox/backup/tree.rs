@@ -107,8 +107,21 @@ fn an_archive_keeps_no_later_backup_and_makes_no_live_tip() {
     assert_eq!(fixture.numbers(), [1, 4]);
     assert_eq!(fixture.backup("verify")[0]["number"], 4);
     assert_eq!(fixture.backup("verify --number=1")[0]["revision"], 2);
+    fixture.compact();
+    fixture.backup("save --full --keep-for=1ns");
+    fixture.check_fails("verify --rev=2", "run `etcdctl backup verify backups --number=1-");
     fixture.backup("prune --keep=1");
     assert_eq!(fixture.file_names("backups").len(), 4);
+}
+
+#[test]
+fn a_retention_by_time_honors_the_number_of_chains_that_a_backup_records() {
+    let fixture = BackupFixture::start();
+    fixture.backup("save --keep=3");
+    (0..2).for_each(|_| drop(fixture.backup("save --full --keep-for=1ns")));
+    assert_eq!(fixture.numbers(), [1, 2, 3]);
+    (0..2).for_each(|_| drop(fixture.backup("save --full --keep-for=1ns")));
+    assert_eq!(fixture.numbers(), [5]);
 }
 
 #[test]

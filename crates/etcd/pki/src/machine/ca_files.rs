@@ -83,17 +83,17 @@ impl MachineDir {
     }
 
     /// Generates new CAs, and [starts a rotation](CaState::replace_lost) to them, unless the
-    /// machine has the keys of the trusted CAs. Returns whether it has generated them.
-    pub fn replace_lost_cas(&self) -> Result<bool, Error> {
+    /// machine has the keys of the trusted CAs.
+    pub fn replace_lost_cas(&self) -> Result<(), Error> {
         let _lock = self.lock()?;
         self.check_readable()?;
         if self.keyring().is_ok_and(|keyring| keyring.is_complete()) {
-            return Ok(false);
+            return Ok(());
         }
         let next = Keyring::from(SigningCas::generate(None)?);
         let state = self.ca_state()?.replace_lost(next.state.current);
         self.merge_keys(&next.keys)?;
-        self.write_state(&state).map(|()| true)
+        self.write_state(&state)
     }
 
     /// Writes the CA state and the files derived from it. `ca.json` comes last, so that an

@@ -273,20 +273,15 @@ async fn check_not_repeated(
     // restored. The timeline's ancestors list the cluster's restores and forced starts.
     let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
         && newest.timeline().ancestors.iter().any(|fork| fork.cause != ForkCause::Forced);
-    let is_other_target = source.last_saved().await?.is_none_or(|it| it.time != newest.time);
-    let to_error = |error: backup::Error| {
-        BackupTaskError::NoSuchPoint(error.with_alternative_flags(flag_prefix(config)))
-    };
-    if is_other_target
-        || may_be_left_over
-        || was_restored_before(
-            &source.select(restore_point(config)?).await.map_err(to_error)?,
-            &newest,
-        )
-    {
+    if may_be_left_over || source.last_saved().await?.is_none_or(|it| it.time != newest.time) {
         return Err(BackupTaskError::MayRepeatRestore(newest.number));
     }
-    Ok(())
+    let selection = source.select(restore_point(config)?).await.map_err(|error| {
+        BackupTaskError::NoSuchPoint(error.with_alternative_flags(flag_prefix(config)))
+    })?;
+    let mut later = source.successors(&selection.backup).await?.into_iter();
+    let repeated = later.rfind(|later| was_restored_before(&selection, later));
+    repeated.map_or(Ok(()), |later| Err(BackupTaskError::MayRepeatRestore(later.number)))
 }
 
 /// Returns whether the cluster that saved the `newest` backup may itself have been restored from

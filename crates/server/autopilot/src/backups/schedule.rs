@@ -365,6 +365,7 @@ impl BackupScheduler {
         let options = SaveOptions {
             full_every: FULL_BACKUP_INTERVAL.min(self.config.keep_for),
             keep_for: self.config.keep_for,
+            keep_chains: None,
             confirms_target: false,
             scheduled: Some(schedule),
         };
@@ -400,7 +401,7 @@ impl BackupScheduler {
         let shortens =
             if is_confirmed { ShortenedBackups::Scheduled } else { ShortenedBackups::None };
         let own_newest = Some(newest);
-        let policy = RetentionPolicy { chains: 1, period, shortens, own_newest, clock };
+        let policy = RetentionPolicy { chains: None, period, shortens, own_newest, clock };
         let pruned = backup::prune(store, policy).await;
         self.set_problem(BackupProblemKind::PruneFailed, pruned.as_ref().err());
         let mut target_state = self.target_state.lock();
