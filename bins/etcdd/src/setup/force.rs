@@ -101,7 +101,8 @@ pub(super) async fn force(ctx: &SetupContext<'_>, records_use: bool) -> Result<(
     });
     updated.await.map_err(|status| status.message().to_owned())?;
 
-    certificates::replace_lost_cas(&pilot, directory).map_err(|it| it.message().to_owned())?;
+    let replaced = certificates::replace_lost_cas(&pilot, directory).await;
+    replaced.map_err(|status| status.message().to_owned())?;
     if records_use {
         directory.set(FORCE_USED_MARKER, Some(FLAG))?;
     }

@@ -28,7 +28,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         return Err("this standby has no data; restore a backup with `etcdd init`".to_owned());
     }
     if let Some(url) = force::working_peer(ctx).await? {
-        return Err(format!("the cluster still works at {url}; stop its voters first"));
+        return Err(format!("the cluster still works at {url}, so no standby may be promoted"));
     }
     if !ctx.flags.bool("force") {
         check_nothing_is_ahead(ctx)

@@ -93,10 +93,9 @@ pub(super) async fn select_backup(
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
     let catalog = Catalog::read(&store).await?;
     let selection = catalog.select(point).await.map_err(|it| it.with_alternative_flags("--"))?;
-    selection.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let backup = selection.backup.clone();
     let revision = selection.revision;
-    let successors = catalog.successors(&backup).await?;
+    let successors = Vec::from_iter(catalog.successors(&backup).await?.into_iter().map(|it| it.1));
     let newest = successors.last().unwrap_or(&backup).clone();
     // Pin the selection, because the source cluster may add a backup in the meantime, and a
     // relative time such as `10m` keeps moving. A name also accepts undone revocations, so an

@@ -28,7 +28,7 @@ pub(crate) fn has_settings(backup: &Manifest) -> bool {
 
 impl Catalog<'_> {
     /// Returns the encoded registry of `settings`, which belong to the backup `restored`, with the
-    /// revocations of all [later tips](Self::later_tips), and their newest CA certificates. Returns
+    /// revocations of all [successors](Self::successors), and their newest CA certificates. Returns
     /// `None` if the cluster issues no certificates.
     ///
     /// If a later backup cannot be read, adds the reason to `failures`, and uses the one before it.
@@ -41,8 +41,8 @@ impl Catalog<'_> {
         // Only a cluster from `etcdd init` has machines.
         let registry = read_registry(settings)?.filter(|it| !it.machines.is_empty());
         let Some(mut registry) = registry else { return Ok(None) };
-        let tips = self.later_tips(restored).await.map_err(|error| failures.push(error));
-        for tip in tips.into_iter().flatten() {
+        let successors = self.successors(restored).await.map_err(|error| failures.push(error));
+        for (tip, _) in successors.into_iter().flatten() {
             if let Some(later) = self.changed_registry(tip, restored, failures).await {
                 registry.adopt_revocations(&later);
                 if ca_version(&later) >= ca_version(&registry) {
@@ -53,22 +53,25 @@ impl Catalog<'_> {
         Ok(Some(registry.encode_to_vec()))
     }
 
-    /// Returns the newest readable registry in the line of `tip`, unless it is older than
-    /// `restored`, or the same.
+    /// Returns the newest readable registry in the line of `tip`, unless it is that of
+    /// `restored`.
     async fn changed_registry(
         &self,
         tip: &BackupNode,
         restored: &Manifest,
         failures: &mut Vec<Error>,
     ) -> Option<Registry> {
+        // Two lines can reach the same version with different changes.
+        let descends = self.descends_from(tip, restored.id);
         let line = self.tree.line(tip.id).into_iter().rev().take_while(|it| it.id != restored.id);
-        let mut later = self.manifests(line.filter(|node| node.number >= restored.number));
+        let mut later = self.manifests(line);
         while let Some(read) = later.next().await {
             let Ok(backup) = read.map_err(|failure| failures.push(failure.into())) else {
                 continue;
             };
             if backup.origin.registry_version.is_none()
-                || backup.origin.registry_version == restored.origin.registry_version
+                || descends
+                    && backup.origin.registry_version == restored.origin.registry_version
                     && !backup.timeline().compare(restored.timeline()).differs()
             {
                 break;

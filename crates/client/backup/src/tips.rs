@@ -165,27 +165,26 @@ impl Catalog<'_> {
         Ok(backups)
     }
 
-    /// Returns the tips that were saved after `backup` or are that backup, except those of
-    /// unrelated clusters. The last is the one that production has most likely saved.
-    pub(crate) async fn later_tips(&self, backup: &Manifest) -> Result<Vec<&BackupNode>, Error> {
-        let mut later = Vec::new();
-        for tip in self.tree.tips().into_iter().filter(|tip| tip.number >= backup.number) {
+    /// Returns the tip and the newest intact backup of each line that has `backup`, and of each
+    /// related line that ends later. The last is the one that production has most likely saved.
+    pub async fn successors(
+        &self,
+        backup: &Manifest,
+    ) -> Result<Vec<(&BackupNode, Manifest)>, Error> {
+        let mut successors = Vec::new();
+        for tip in self.tree.tips() {
+            let Some(newest) = self.newest_in(tip).await? else { continue };
+            // Neither numbers nor clocks order two lines reliably, so either is enough.
+            let is_later = tip.number >= backup.number || newest.time >= backup.time;
             if self.descends_from(tip, backup.id)
-                || self.newest_in(tip).await?.is_some_and(|it| is_related(&it, backup.timeline()))
+                || is_later && is_related(&newest, backup.timeline())
             {
-                later.push(tip);
+                successors.push((tip, newest));
             }
         }
-        later.sort_by_key(|tip| Reverse(self.tree.state(tip.id)));
-        Ok(later)
-    }
-
-    /// Returns the newest intact backup in the line of each [later tip](Self::later_tips).
-    pub async fn successors(&self, backup: &Manifest) -> Result<Vec<Manifest>, Error> {
-        let mut successors = Vec::new();
-        for tip in self.later_tips(backup).await? {
-            successors.extend(self.newest_in(tip).await?);
-        }
+        successors.sort_by_cached_key(|(tip, _)| {
+            (Reverse(self.tree.state(tip.id)), self.descends_from(tip, backup.id))
+        });
         Ok(successors)
     }
 

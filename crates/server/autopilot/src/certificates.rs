@@ -114,13 +114,18 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
 ///
 /// # Errors
 ///
-/// Returns an error if the machine's files cannot be written.
-pub fn replace_lost_cas(pilot: &Pilot, directory: &MachineDir) -> Result<(), Status> {
+/// Returns an error if the machine's files or the registry cannot be written.
+pub async fn replace_lost_cas(pilot: &Pilot, directory: &MachineDir) -> Result<(), Status> {
     if let Some(recorded) = recorded_ca_state(&pilot.registry_and_members().0) {
         directory.advance_ca_state(&recorded).map_err(Status::internal)?;
     }
-    // Once it runs with the autopilot, the member copies the new state to the registry.
-    directory.replace_lost_cas().map_err(Status::internal)
+    directory.replace_lost_cas().map_err(Status::internal)?;
+    let state = directory.ca_state().map_err(Status::internal)?;
+    let recorded = pilot.update_registry(|registry, _| {
+        machines::adopt_ca_state(registry, &state);
+        Ok(())
+    });
+    if state.lost.is_empty() { Ok(()) } else { recorded.await }
 }
 
 /// Deletes the CA keys from a machine whose member was permanently removed. The keys are deleted
@@ -277,7 +282,8 @@ fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), Enr
 }
 
 /// Copies this machine's CA state to the registry if the registry's copy is outdated. That happens
-/// after a restore, or after an expired CA was replaced on this machine.
+/// after a restore, or after an expired CA was replaced on this machine. CAs that replace lost ones
+/// are recorded only by their forced start, because the old cluster may have survived.
 async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
     let local_state = pilot.ca_state()?;
     let is_leader = pilot.handle.cluster().leader_status().ready;
@@ -290,7 +296,10 @@ async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
                     && !recorded_state.is_successor_of(&local_state)
         }
     };
-    if !pilot.supports_shared_settings() || !is_outdated(&pilot.registry_and_members().0) {
+    if !pilot.supports_shared_settings()
+        || !local_state.lost.is_empty()
+        || !is_outdated(&pilot.registry_and_members().0)
+    {
         return Ok(());
     }
     let recorded = pilot.update_registry(|registry, _| {

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use host::Incident;
 use lifecycle::ForceHazard;
 use lifecycle::discovery::{ClusterReport, DiscoveryRound, MachinePresence, UnusableResponse};
-use pki::MachineDir;
+use pki::{CertificateAuthority, MachineDir};
 use serde::{Deserialize, Serialize};
 use state::Member;
 use tls::Connector;
@@ -32,7 +32,7 @@ use tonic::Status;
 use tracing::info;
 use urls::{Url, Urls, ids};
 
-use crate::lineage::recorded_timeline;
+use crate::lineage::{fetch_cluster_info, recorded_timeline};
 use crate::machines::{is_valid, with_same_name};
 use crate::peer_http::{PeerHttpClient, json_response, read_request, to_json};
 use crate::pilot::Pilot;
@@ -138,9 +138,16 @@ pub async fn discover(
     contacts.extend(
         join_all(settings.peers.iter().map(|url| resolve_contacts(url, time_limit))).await.concat(),
     );
+    let timeline = recorded_timeline(&config.storage.data_dir)?;
+    let obstacle = &if timeline.is_unknown() { unfollowed_promotion(config).await } else { None };
     let query = |contact: String| async move {
         let result = send::<PresenceResponse>(connector, &contact, (PATH, None), time_limit).await;
         let presence = result.map(|result| match result {
+            Ok(PresenceResponse { presence: MachinePresence::Running(_), .. })
+                if let Some(reason) = obstacle =>
+            {
+                MachinePresence::Occupied(reason.clone())
+            }
             Ok(body) if body.cluster_name == cluster_name(config) => body.presence,
             Ok(_) => MachinePresence::Occupied("has another --initial-cluster-token".into()),
             Err(status) => MachinePresence::Occupied(status.message().into()),
@@ -149,10 +156,27 @@ pub async fn discover(
     };
     let responses = join_all(contacts.into_iter().map(query)).await;
     Ok(DiscoveryRound {
-        timeline: recorded_timeline(&config.storage.data_dir)?,
+        timeline,
         local_urls: config.peers.advertise_urls.to_strings(),
         bootstrap_urls: bootstrap_urls(config),
         responses,
+    })
+}
+
+/// Returns why an empty machine may join no running cluster, if it has the CAs of a promotion that
+/// no reachable member has followed. It would trust CAs that the cluster does not.
+async fn unfollowed_promotion(config: &Config) -> Option<String> {
+    let directory = MachineDir(config.autopilot.machine_dir.clone()?);
+    let state = directory.ca_state().ok().filter(|state| !state.lost.is_empty())?;
+    let own = CertificateAuthority::fingerprint(&state.newest()[1]).ok()?;
+    let members = fetch_cluster_info(&directory, &directory.peers().unwrap_or_default()).await;
+    let has_followed = members.iter().any(|(_, it)| it.fingerprints.contains(&own));
+    (!has_followed).then(|| {
+        format!(
+            "lacks the CAs of this machine's promotion; to join it, move {} away, and run `etcdd \
+             join --replace` with a new token",
+            directory.0.display()
+        )
     })
 }
 

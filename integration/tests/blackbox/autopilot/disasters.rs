@@ -444,6 +444,40 @@ fn a_clone_that_has_saved_last_undoes_no_revocation_and_no_rotation() {
 }
 
 #[test]
+fn a_named_tip_keeps_its_settings_and_gets_the_revocations_of_a_clone() {
+    let mut machine = Machine::new("a");
+    let backups = TempDir::new().unwrap();
+    let [target, users, clone] =
+        ["target", "users", "clone"].map(|it| backups.path().join(it).display().to_string());
+    let [key, _] = identity_files(backups.path());
+    let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
+    machine.init(&[]);
+    let etcdctl = machine.etcdctl();
+    etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
+    etcdctl.run(&save);
+    copy(&machine.stop().file(""), clone.as_ref());
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    // Both lines change the registry equally often.
+    for hours in [47, 48] {
+        etcdctl.run(&["config", "set", &format!("auto-compaction-retention={hours}h"), "--yes"]);
+    }
+    etcdctl.run(&save);
+    copy(clone.as_ref(), &machine.stop().file(""));
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    etcdctl.run(&["cert", "revoke", "app"]);
+    etcdctl.run(&save);
+    let restored = machine.dir.path().join("restored").display().to_string();
+    etcdctl.run(&["backup", "restore", &target, &restored, "--number=2", "--identity-file", &key]);
+    fs::remove_dir_all(machine.stop().file("data")).unwrap();
+    machine.init(&["--restore", &restored]);
+    check_is_revoked(&etcdctl, "app");
+    fs::remove_dir_all(machine.stop().file("data")).unwrap();
+    machine.init(&["--restore", &target, "--number=2", "--identity-file", &key]);
+    let settings = etcdctl.run(&["config", "get"]);
+    assert!(settings.contains("48h"), "{settings}");
+}
+
+#[test]
 fn an_archive_gets_the_revocations_of_lines_that_are_not_its_descendants() {
     let mut machine = Machine::new("a");
     let backups = TempDir::new().unwrap();

@@ -191,3 +191,18 @@ fn a_returning_machine_drops_a_rotation_that_the_promoted_standby_has_missed() {
     voter.spawn(&["init"]).wait_for(READY_LINE);
     can_write(&standby.issue("new", &voter));
 }
+
+#[test]
+fn the_cas_of_an_undone_promotion_do_not_reach_the_cluster_that_is_kept() {
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    let cas = fs::read(voter.stop().file("ca.crt")).unwrap();
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    fs::remove_dir_all(standby.stop().file("data")).unwrap();
+    voter.spawn(&["init"]).wait_for(READY_LINE);
+    standby.spawn(&["join", "--standby"]).wait_for("lacks the CAs of this machine's promotion");
+    fs::remove_dir_all(standby.stop().file("")).unwrap();
+    let token = new_token(&voter.etcdctl());
+    standby.spawn(&["join", &token, "--standby", "--replace"]).wait_for(READY_LINE);
+    can_write(&standby.etcdctl());
+    assert_eq!([voter, standby].map(|it| fs::read(it.file("ca.crt")).unwrap() == cas), [true; 2]);
+}
