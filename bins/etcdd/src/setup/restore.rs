@@ -95,8 +95,8 @@ pub(super) async fn select_backup(
     let selection = catalog.select(point).await.map_err(|it| it.with_alternative_flags("--"))?;
     let backup = selection.backup.clone();
     let revision = selection.revision;
-    let successors = Vec::from_iter(catalog.successors(&backup).await?.into_iter().map(|it| it.1));
-    let newest = successors.last().unwrap_or(&backup).clone();
+    let successors = catalog.successors(&backup).await?;
+    let newest = successors.last().map_or(&backup, |line| &line.newest).clone();
     // Pin the selection, because the source cluster may add a backup in the meantime, and a
     // relative time such as `10m` keeps moving. A name also accepts undone revocations, so an
     // earlier point gets one only if the operator has accepted those.
@@ -109,19 +109,20 @@ pub(super) async fn select_backup(
         restore.number.get_or_insert(newest.name().to_string());
     }
     restore.source = is_snapshot.then(|| target.to_owned());
-    let repeated = successors.iter().rfind(|it| backups::was_restored_before(&selection, it));
+    let repeated =
+        successors.iter().rfind(|it| backups::was_restored_before(&selection, &it.newest));
     if let Some(repeated) = repeated.filter(|_| continues_source) {
         eprintln!(
             "Warning: this point was restored before; the writes since then remain only in the \
              backups up to number {}",
-            repeated.number
+            repeated.newest.number
         );
     }
     let (mut secrets, mut recipients) =
         read_secrets(ctx, (&store, &catalog), &backup, &newest).await?;
     // A stale clone may have saved last.
-    for other in successors.iter().rev().skip(1) {
-        let found = read_secrets(ctx, (&store, &catalog), &backup, other).await?;
+    for other in successors.iter().rev().skip(1).filter(|line| line.is_preferred) {
+        let found = read_secrets(ctx, (&store, &catalog), &backup, &other.newest).await?;
         let ca_state = |secrets: &BackupSecrets| secrets.keyring().state;
         let known = secrets.as_ref().map(ca_state);
         if found

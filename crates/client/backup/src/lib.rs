@@ -78,5 +78,5 @@ pub use select::BackupSelection;
 pub use spool::ChangeSpool;
 pub use store::BackupStore;
 pub use time::PastTime;
-pub use tips::{BackupWriter, encryption_flags, problem};
+pub use tips::{BackupWriter, SuccessorLine, encryption_flags, problem};
 pub use verify::{VerifyOutcome, verify};

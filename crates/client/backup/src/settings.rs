@@ -7,7 +7,7 @@
 use futures_util::StreamExt;
 use prost::Message;
 use proto::autopilotpb::Registry;
-use recovery::tree::BackupNode;
+use recovery::tree::{BackupNode, TipState};
 
 use crate::catalog::Catalog;
 use crate::database::BoltInput;
@@ -28,8 +28,8 @@ pub(crate) fn has_settings(backup: &Manifest) -> bool {
 
 impl Catalog<'_> {
     /// Returns the encoded registry of `settings`, which belong to the backup `restored`, with the
-    /// revocations of all [successors](Self::successors), and their newest CA certificates. Returns
-    /// `None` if the cluster issues no certificates.
+    /// revocations of all [successors](Self::successors), and the newest CAs of the preferred ones.
+    /// Returns `None` if the cluster issues no certificates.
     ///
     /// If a later backup cannot be read, adds the reason to `failures`, and uses the one before it.
     pub(crate) async fn updated_registry(
@@ -42,12 +42,20 @@ impl Catalog<'_> {
         let registry = read_registry(settings)?.filter(|it| !it.machines.is_empty());
         let Some(mut registry) = registry else { return Ok(None) };
         let successors = self.successors(restored).await.map_err(|error| failures.push(error));
-        for (tip, _) in successors.into_iter().flatten() {
-            if let Some(later) = self.changed_registry(tip, restored, failures).await {
-                registry.adopt_revocations(&later);
-                if ca_version(&later) >= ca_version(&registry) {
-                    registry.ca_state = later.ca_state;
-                }
+        for line in successors.into_iter().flatten().rev() {
+            let Some(later) = self.changed_registry(line.tip, restored, failures).await else {
+                continue;
+            };
+            registry.adopt_revocations(&later);
+            if ca_version(&later) <= ca_version(&registry) {
+                continue;
+            }
+            if line.is_preferred {
+                registry.ca_state = later.ca_state;
+            } else if self.tree.state(line.tip.id) == TipState::Live {
+                let name = line.newest.name();
+                let reason = format!("backup {name} of another line has replaced the restored CAs");
+                failures.push(Error::new(reason));
             }
         }
         Ok(Some(registry.encode_to_vec()))

@@ -31,6 +31,16 @@ pub struct BackupWriter<'a> {
     pub links_backups: bool,
 }
 
+/// A line that has [followed](Catalog::successors) a backup.
+pub struct SuccessorLine<'a> {
+    pub(crate) tip: &'a BackupNode,
+    /// The newest intact backup of the line.
+    pub newest: Manifest,
+    /// Whether production has most likely taken this line, so that a restore may use its CAs and
+    /// its settings. Live lines are preferred, and then those that have the backup.
+    pub is_preferred: bool,
+}
+
 /// Builds a problem report. It includes the `etcdctl` arguments that resolve the problem, for the
 /// store at `target` and the encryption keys in `recipients`.
 pub fn problem(
@@ -165,27 +175,27 @@ impl Catalog<'_> {
         Ok(backups)
     }
 
-    /// Returns the tip and the newest intact backup of each line that has `backup`, and of each
-    /// related line that ends later. The last is the one that production has most likely saved.
-    pub async fn successors(
-        &self,
-        backup: &Manifest,
-    ) -> Result<Vec<(&BackupNode, Manifest)>, Error> {
-        let mut successors = Vec::new();
+    /// Returns the lines that have `backup`, and the related ones that end later, with the
+    /// preferred ones last. If a live line has `backup`, the lines that are not live are left out.
+    pub async fn successors(&self, backup: &Manifest) -> Result<Vec<SuccessorLine<'_>>, Error> {
+        let mut ranked = Vec::new();
         for tip in self.tree.tips() {
             let Some(newest) = self.newest_in(tip).await? else { continue };
+            let descends = self.descends_from(tip, backup.id);
             // Neither numbers nor clocks order two lines reliably, so either is enough.
             let is_later = tip.number >= backup.number || newest.time >= backup.time;
-            if self.descends_from(tip, backup.id)
-                || is_later && is_related(&newest, backup.timeline())
-            {
-                successors.push((tip, newest));
+            if descends || is_later && is_related(&newest, backup.timeline()) {
+                ranked.push(((Reverse(self.tree.state(tip.id)), descends), tip, newest));
             }
         }
-        successors.sort_by_cached_key(|(tip, _)| {
-            (Reverse(self.tree.state(tip.id)), self.descends_from(tip, backup.id))
-        });
-        Ok(successors)
+        ranked.sort_by_key(|(rank, ..)| *rank);
+        let best = ranked.last().map(|(rank, ..)| *rank);
+        if best == Some((Reverse(TipState::Live), true)) {
+            ranked.retain(|((state, _), ..)| state.0 == TipState::Live);
+        }
+        let to_line =
+            |(rank, tip, newest)| SuccessorLine { tip, newest, is_preferred: Some(rank) == best };
+        Ok(ranked.into_iter().map(to_line).collect())
     }
 
     /// Returns the readable backups in the line of `last`, oldest first.

@@ -7,8 +7,8 @@ use integration::{Etcdctl, Machine, WAIT_MAX, eventually};
 use tempfile::TempDir;
 
 use super::{
-    append_setting, check_fails, contains_on_disk, new_token, put_and_wait_for_backup, rotate,
-    wait_for_line,
+    RECIPIENT, append_setting, check_fails, contains_on_disk, identity_files, new_token,
+    put_and_wait_for_backup, rotate, wait_for_line,
 };
 use crate::doctor::{Report, commands_in, shell};
 use crate::stale_logs::copy;
@@ -205,4 +205,23 @@ fn the_cas_of_an_undone_promotion_do_not_reach_the_cluster_that_is_kept() {
     standby.spawn(&["join", &token, "--standby", "--replace"]).wait_for(READY_LINE);
     can_write(&standby.etcdctl());
     assert_eq!([voter, standby].map(|it| fs::read(it.file("ca.crt")).unwrap() == cas), [true; 2]);
+}
+
+#[test]
+fn a_restore_of_the_site_that_was_kept_ignores_the_cas_of_an_undone_promotion() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [key, _] = identity_files(backups.path());
+    let save = ["backup", "save", target, "--encrypt-to", RECIPIENT];
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    voter.etcdctl().run(&save);
+    let cas = fs::read(voter.stop().file("ca.crt")).unwrap();
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    standby.etcdctl().run(&save);
+    standby.stop();
+    voter.spawn(&["init"]).wait_for(READY_LINE);
+    voter.etcdctl().run(&[&save[..], &["--new-cluster"]].concat());
+    fs::remove_dir_all(voter.stop().file("")).unwrap();
+    voter.init(&["--restore", target, "--number=1", "--identity-file", &key]);
+    assert_eq!(fs::read(voter.file("ca.crt")).unwrap(), cas);
 }

@@ -279,7 +279,7 @@ async fn check_not_repeated(
     let selection = source.select(restore_point(config)?).await.map_err(|error| {
         BackupTaskError::NoSuchPoint(error.with_alternative_flags(flag_prefix(config)))
     })?;
-    let mut later = source.successors(&selection.backup).await?.into_iter().map(|it| it.1);
+    let mut later = source.successors(&selection.backup).await?.into_iter().map(|it| it.newest);
     let repeated = later.rfind(|later| was_restored_before(&selection, later));
     repeated.map_or(Ok(()), |later| Err(BackupTaskError::MayRepeatRestore(later.number)))
 }
