@@ -108,7 +108,9 @@ impl BackupTree {
             let count_before = unneeded.len();
             unneeded.retain(|node| {
                 let orphans = node.parents.iter().filter(|id| children.get(id) == Some(&1));
-                if !orphans.clone().all(|id| needed.contains(id)) {
+                // A parent with newer data must stay in the line.
+                let is_older = |id: &u64| self.nodes[id].position() < node.position();
+                if !orphans.clone().all(|id| needed.contains(id) && is_older(id)) {
                     return true;
                 }
                 expiry.released.extend(orphans);

@@ -121,6 +121,11 @@ fn a_chain_that_outlives_its_descendants_is_released() {
 }
 
 #[test]
+fn a_tip_with_older_data_than_its_parent_is_kept() {
+    assert_eq!(expired(&tree(&[(2, 2, &[]), (1, 1, &[2])]), 1, |_| 0), Expiry::default());
+}
+
+#[test]
 fn a_chain_that_looks_older_than_a_kept_ancestor_is_kept() {
     let mut tree = BackupTree::default();
     for (number, id, parent) in [(1, 9, 0), (2, 2, 9), (3, 3, 2)] {
