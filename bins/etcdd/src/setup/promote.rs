@@ -3,6 +3,7 @@
 //! A promotion is a [forced start](super::force), which ends the machine's role as a standby. So a
 //! container can rerun the command, and it works again once the machine is a standby again.
 
+use autopilot::backups;
 use autopilot::standby::StandbyProgress;
 use cmdline::flags::{Flag, FlagType};
 
@@ -50,7 +51,8 @@ async fn check_nothing_is_ahead(ctx: &SetupContext<'_>) -> Result<(), String> {
              --force-new-cluster` if it is a voter"
         ));
     }
-    match (progress.backup_ahead(&config).await, config.autopilot.backups) {
+    let ahead = backups::backup_ahead(&config, &progress.timeline, progress.index).await;
+    match (ahead, config.autopilot.backups) {
         // Either side may have writes that the other lacks, so only the operator can choose.
         (Ok(Some(backup)), _) if backup.timeline().id != progress.timeline.id => Err(format!(
             "backup {} of {:.0} is from a promotion or restore that this standby has not followed; \

@@ -21,5 +21,6 @@ pub use error::BackupTaskError;
 pub use restore::{
     check_flags, has_backup, must_restore, restore, restore_point, was_restored_before,
 };
-pub(crate) use target::inspect_within;
-pub use target::{is_snapshot, open, open_to_restore, retire_for_promotion, retire_replaced};
+pub use target::{
+    backup_ahead, is_snapshot, open, open_to_restore, retire_for_promotion, retire_replaced,
+};

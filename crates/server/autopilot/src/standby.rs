@@ -3,11 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use backup::Manifest;
 use config::Config;
 use datadir::Parts;
 use metrics::Page;
-use recovery::{Timeline, TimelineRelation};
+use recovery::Timeline;
 use state::Level;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -15,7 +14,6 @@ use tracing::warn;
 use units::NodeId;
 use urls::Url;
 
-use crate::backups::{BackupTaskError, inspect_within};
 use crate::enrolment::find_members;
 use crate::lineage::recorded_timeline;
 use crate::pilot::Pilot;
@@ -28,7 +26,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct StandbyProgress {
     /// The standby's timeline.
     pub timeline: Timeline,
-    index: u64,
+    /// The index of its last Raft entry.
+    pub index: u64,
     /// The peer URL of the reachable member that is furthest ahead of the standby, if any.
     pub member_ahead: Option<Url>,
 }
@@ -63,30 +62,6 @@ impl StandbyProgress {
         members.retain(|(_, info)| info.applied_index > index);
         let member_ahead = members.into_iter().max_by_key(|(_, info)| info.applied_index);
         Ok(Self { timeline, index, member_ahead: member_ahead.map(|(url, _)| url) })
-    }
-
-    /// Returns the newest backup of a live line that has writes which the standby lacks. Prefers
-    /// the standby's own timeline to one that was forked from it.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the target fails, or does not respond within the request timeout.
-    pub async fn backup_ahead(&self, config: &Config) -> Result<Option<Manifest>, BackupTaskError> {
-        let Some(target) = config.autopilot.backups.clone() else { return Ok(None) };
-        let live = inspect_within(config.request_timeout(), target, async |catalog| {
-            Ok(catalog.live_backups().await?)
-        });
-        let mut ahead = Vec::new();
-        for backup in live.await? {
-            match self.timeline.compare(backup.timeline()) {
-                TimelineRelation::Same if backup.raft_index() > self.index => {
-                    return Ok(Some(backup));
-                }
-                TimelineRelation::Ancestor => ahead.push(backup),
-                _ => {}
-            }
-        }
-        Ok(ahead.into_iter().next())
     }
 }
 

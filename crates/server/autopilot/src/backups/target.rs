@@ -5,8 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use backup::{BackupStore, BackupWriter, BucketOptions, Catalog, Identities, Manifest, Recipients};
-use config::BackupConfig;
+use config::{BackupConfig, Config};
 use recovery::ledger::BackupLedger;
+use recovery::{Timeline, TimelineRelation};
 use state::Level;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
@@ -81,8 +82,29 @@ pub async fn retire_for_promotion(
     .await
 }
 
+/// Returns the newest backup of a live line that has writes after this Raft `index` of
+/// `timeline`. Prefers that timeline to one that was forked from it.
+///
+/// # Errors
+///
+/// Returns an error if the target fails, or does not respond within the request timeout.
+pub async fn backup_ahead(
+    config: &Config,
+    timeline: &Timeline,
+    index: u64,
+) -> Result<Option<Manifest>, BackupTaskError> {
+    let Some(target) = config.autopilot.backups.clone() else { return Ok(None) };
+    let list_live = async |catalog: &Catalog<'_>| Ok(catalog.live_backups().await?);
+    let live = inspect_within(config.request_timeout(), target, list_live).await?;
+    let relation = |backup: &Manifest| timeline.compare(backup.timeline());
+    let is_later =
+        |it: &&Manifest| relation(it) == TimelineRelation::Same && it.raft_index() > index;
+    let forked = || live.iter().find(|it| relation(it) == TimelineRelation::Ancestor);
+    Ok(live.iter().find(is_later).or_else(forked).cloned())
+}
+
 /// Lists a target that may hang, and runs `work` on its backups.
-pub(crate) async fn inspect_within<T: Send + 'static>(
+pub(super) async fn inspect_within<T: Send + 'static>(
     time_limit: Duration,
     config: BackupConfig,
     work: impl AsyncFnOnce(&Catalog<'_>) -> Result<T, BackupTaskError> + Send + 'static,
