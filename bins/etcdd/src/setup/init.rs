@@ -119,7 +119,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !is_resumed || !restore_target.is_empty() && !ctx.data_dir.join("member").exists() {
         ctx.check_no_data()?;
     }
-    let mut credential = ctx.credential(None)?;
+    let credential = ctx.credential(None)?;
     let mut inherited_flags = ctx.shared_flags();
     if !restore_target.is_empty() && !is_snapshot {
         inherited_flags.entry("backup-target".into()).or_insert(restore_target.clone());
@@ -132,15 +132,6 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let config = config.with_live_settings(&overrides).map_err(|error| error.to_string())?;
     let restore_source = restore::select_backup(ctx, &config, &restore_target).await?;
     let keyring = choose_cas(ctx, restore_source.as_ref()).await?;
-    // Even a machine that was removed from the cluster may restore it. Such a machine gets a new
-    // secret, so that its old certificates stay revoked.
-    let secret_hash = pki::hash(&credential.secret);
-    let secrets = restore_source.as_ref().and_then(|it| it.secrets.as_ref());
-    if keyring.state.is_machine_removed(&secret_hash)
-        || secrets.is_some_and(|it| it.revoked_machines.contains(&secret_hash))
-    {
-        credential.secret = pki::new_secret();
-    }
     let profile = autopilot::profile(&config, &credential)?;
     keyring.check_can_issue(&credential, &profile)?;
     match launch::check_backup_target(ctx, &config).await {
@@ -227,10 +218,10 @@ async fn bootstrap(
     launch::make_directories(config)?;
     let member = launch::start_in_process(bootstrap_config(config, source)).await?;
     let pilot = Pilot::new(member.host(), config);
-    let credential = ctx.directory.credential()?;
     enable_features_and_auth(&member).await?;
     let (inherited_flags, settings) =
-        register(ctx, &pilot, (&credential, config, inherited_flags), source).await?;
+        record_settings(ctx, &pilot, (config, inherited_flags), source).await?;
+    let credential = register(ctx, &pilot, config).await?;
     let request =
         proto::message!(TokenCreateRequest { life_seconds: TOKEN_TTL.as_secs().cast_signed() });
     let token = pilot.token_create(&Caller::default(), request).await;
@@ -394,12 +385,38 @@ async fn enable_features_and_auth(member: &Member) -> Result<(), String> {
     client.auth_enable().await.map(drop).or_else(ignore_exists)
 }
 
-/// Records this machine and the cluster's settings in the registry. Returns the flags that joining
-/// machines inherit, and the shared settings, which override the flags of every member.
+/// Records this machine in the registry, and returns its credential. Even a removed machine may
+/// restore its cluster. It gets a new secret, so that its old certificates stay revoked.
 async fn register(
     ctx: &SetupContext<'_>,
     pilot: &Pilot,
-    (credential, config, inherited_flags): (&MachineCredential, &Config, &MemberFlags),
+    config: &Config,
+) -> Result<MachineCredential, String> {
+    let directory = &ctx.directory;
+    let keyring = directory.keyring()?;
+    let mut credential = directory.credential()?;
+    let replacement = MachineCredential { secret: pki::new_secret(), ..credential.clone() };
+    let hash = pki::hash(&credential.secret);
+    let registered = pilot.update_registry(|registry, _| {
+        let is_removed = keyring.state.is_machine_removed(&hash)
+            || registry.machines.iter().any(|it| it.hash == hash && it.is_revoked);
+        machines::register(registry, if is_removed { &replacement } else { &credential });
+        Ok(is_removed)
+    });
+    if registered.await.map_err(|status| status.message().to_owned())? {
+        credential = replacement;
+        directory.set_credential(Some(&credential))?;
+        directory.renew(&keyring, &autopilot::profile(config, &credential)?)?;
+    }
+    Ok(credential)
+}
+
+/// Records the cluster's CAs and settings in the registry. Returns the flags that joining machines
+/// inherit, and the shared settings, which override the flags of every member.
+async fn record_settings(
+    ctx: &SetupContext<'_>,
+    pilot: &Pilot,
+    (config, inherited_flags): (&Config, &MemberFlags),
     source: Option<&RestoreSource>,
 ) -> Result<(MemberFlags, MemberFlags), String> {
     let voters = u32::try_from(ctx.flags.int("voters"))
@@ -413,7 +430,6 @@ async fn register(
         registry.names.clear();
         // A restored token may have ended since the backup.
         registry.tokens.clear();
-        machines::register(registry, credential);
         let stored_ca_state =
             serde_json::from_str::<CaState>(&registry.ca_state).unwrap_or_default();
         if stored_ca_state.is_successor_of(&own_ca_state) {

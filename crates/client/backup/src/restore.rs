@@ -144,13 +144,10 @@ pub(crate) async fn merge_chain(
     let mut registry = None;
     if options.keeps_revocations {
         let restored = before_time.as_ref().unwrap_or(&backup);
-        let mut failures = Vec::new();
-        registry = catalog.updated_registry(restored, &source.settings, &mut failures).await?;
+        let mut doubts = Vec::new();
+        registry = catalog.updated_registry(restored, &source.settings, &mut doubts).await?;
         // Damage in the newest backup is a common reason to name an earlier one.
-        if let Some(error) = failures.first() {
-            let reason = format!("later revocations are undone, so repeat them: {error}");
-            selection.doubt(point, reason)?;
-        }
+        doubts.into_iter().try_for_each(|reason| selection.doubt(point, reason))?;
     }
     let mut buckets = source.buckets()?;
     let always = [KEY_BUCKET, LEASE_BUCKET, META_BUCKET, SAFE_REVISION_BUCKET];

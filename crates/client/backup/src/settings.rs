@@ -7,12 +7,12 @@
 use futures_util::StreamExt;
 use prost::Message;
 use proto::autopilotpb::Registry;
-use recovery::tree::{BackupNode, TipState};
 
 use crate::catalog::Catalog;
 use crate::database::BoltInput;
 use crate::error::Error;
 use crate::manifest::{BackupKind, Manifest};
+use crate::tips::SuccessorLine;
 
 pub(crate) const REGISTRY_BUCKET: &[u8] = b"etcdd_registry";
 pub(crate) const REGISTRY_KEY: &[u8] = b"registry";
@@ -28,22 +28,28 @@ pub(crate) fn has_settings(backup: &Manifest) -> bool {
 
 impl Catalog<'_> {
     /// Returns the encoded registry of `settings`, which belong to the backup `restored`, with the
-    /// revocations of all [successors](Self::successors), and the newest CAs of the preferred ones.
+    /// revocations of its [successors](Self::successors), and the newest CAs of the preferred ones.
     /// Returns `None` if the cluster issues no certificates.
     ///
-    /// If a later backup cannot be read, adds the reason to `failures`, and uses the one before it.
+    /// Adds to `doubts` why the result may trust more than the cluster did in the end.
     pub(crate) async fn updated_registry(
         &self,
         restored: &Manifest,
         settings: &BoltInput,
-        failures: &mut Vec<Error>,
+        doubts: &mut Vec<String>,
     ) -> Result<Option<Vec<u8>>, Error> {
         // Only a cluster from `etcdd init` has machines.
         let registry = read_registry(settings)?.filter(|it| !it.machines.is_empty());
         let Some(mut registry) = registry else { return Ok(None) };
+        let mut failures = Vec::new();
         let successors = self.successors(restored).await.map_err(|error| failures.push(error));
-        for line in successors.into_iter().flatten().rev() {
-            let Some(later) = self.changed_registry(line.tip, restored, failures).await else {
+        let mut successors = successors.unwrap_or_default();
+        // An abandoned branch says nothing about a backup that production has saved beside it.
+        if successors.last().is_some_and(|line| line.is_live && line.has_backup) {
+            successors.retain(|line| line.is_live || line.has_backup);
+        }
+        for line in successors.iter().rev() {
+            let Some(later) = self.changed_registry(line, restored, &mut failures).await else {
                 continue;
             };
             registry.adopt_revocations(&later);
@@ -52,33 +58,35 @@ impl Catalog<'_> {
             }
             if line.is_preferred {
                 registry.ca_state = later.ca_state;
-            } else if self.tree.state(line.tip.id) == TipState::Live {
-                let name = line.newest.name();
-                let reason = format!("backup {name} of another line has replaced the restored CAs");
-                failures.push(Error::new(reason));
+            } else if line.is_live {
+                doubts.push(format!(
+                    "backup {} of another line has newer CAs; if that line was production, rotate \
+                     the restored CAs",
+                    line.newest.name()
+                ));
             }
         }
+        let undone = |error| format!("later revocations are undone, so repeat them: {error}");
+        doubts.extend(failures.first().map(undone));
         Ok(Some(registry.encode_to_vec()))
     }
 
-    /// Returns the newest readable registry in the line of `tip`, unless it is that of
-    /// `restored`.
+    /// Returns the newest readable registry in `line`, unless it is that of `restored`.
     async fn changed_registry(
         &self,
-        tip: &BackupNode,
+        line: &SuccessorLine<'_>,
         restored: &Manifest,
         failures: &mut Vec<Error>,
     ) -> Option<Registry> {
-        // Two lines can reach the same version with different changes.
-        let descends = self.descends_from(tip, restored.id);
-        let line = self.tree.line(tip.id).into_iter().rev().take_while(|it| it.id != restored.id);
-        let mut later = self.manifests(line);
+        let nodes = self.tree.line(line.tip.id).into_iter().rev();
+        let mut later = self.manifests(nodes.take_while(|it| it.id != restored.id));
         while let Some(read) = later.next().await {
             let Ok(backup) = read.map_err(|failure| failures.push(failure.into())) else {
                 continue;
             };
+            // Two lines can reach the same version with different changes.
             if backup.origin.registry_version.is_none()
-                || descends
+                || line.has_backup
                     && backup.origin.registry_version == restored.origin.registry_version
                     && !backup.timeline().compare(restored.timeline()).differs()
             {

@@ -34,6 +34,9 @@ pub struct BackupWriter<'a> {
 /// A line that has [followed](Catalog::successors) a backup.
 pub struct SuccessorLine<'a> {
     pub(crate) tip: &'a BackupNode,
+    pub(crate) is_live: bool,
+    /// Whether the line has the backup. Otherwise it only ends later.
+    pub(crate) has_backup: bool,
     /// The newest intact backup of the line.
     pub newest: Manifest,
     /// Whether production has most likely taken this line, so that a restore may use its CAs and
@@ -137,7 +140,8 @@ impl Catalog<'_> {
     }
 
     /// Retires the live tips that a restored or promoted cluster with this timeline replaces: those
-    /// that descend from the backup that it continues, or the only one, unless that is unrelated.
+    /// that descend from the backup that it continues, or the only one, if their timelines show a
+    /// common origin.
     pub async fn retire_replaced(
         &self,
         timeline: &Timeline,
@@ -147,7 +151,11 @@ impl Catalog<'_> {
             |tip: &&BackupNode| continued.is_some_and(|it| self.descends_from(tip, it.id));
         let mut replaced = Vec::from_iter(self.tips_in(TipState::Live).filter(descends));
         if let Some(tip) = self.only_live_tip()
-            && self.newest_in(tip).await?.is_some_and(|it| is_related(&it, timeline))
+            && let Some(newest) = self.newest_in(tip).await?
+            && !matches!(
+                newest.timeline().compare(timeline),
+                TimelineRelation::Unrelated | TimelineRelation::Unknown
+            )
         {
             replaced = vec![tip];
         }
@@ -176,7 +184,7 @@ impl Catalog<'_> {
     }
 
     /// Returns the lines that have `backup`, and the related ones that end later, with the
-    /// preferred ones last. If a live line has `backup`, the lines that are not live are left out.
+    /// preferred ones last.
     pub async fn successors(&self, backup: &Manifest) -> Result<Vec<SuccessorLine<'_>>, Error> {
         let mut ranked = Vec::new();
         for tip in self.tree.tips() {
@@ -184,17 +192,20 @@ impl Catalog<'_> {
             let descends = self.descends_from(tip, backup.id);
             // Neither numbers nor clocks order two lines reliably, so either is enough.
             let is_later = tip.number >= backup.number || newest.time >= backup.time;
-            if descends || is_later && is_related(&newest, backup.timeline()) {
+            let relation = newest.timeline().compare(backup.timeline());
+            if descends || is_later && relation != TimelineRelation::Unrelated {
                 ranked.push(((Reverse(self.tree.state(tip.id)), descends), tip, newest));
             }
         }
         ranked.sort_by_key(|(rank, ..)| *rank);
         let best = ranked.last().map(|(rank, ..)| *rank);
-        if best == Some((Reverse(TipState::Live), true)) {
-            ranked.retain(|((state, _), ..)| state.0 == TipState::Live);
-        }
-        let to_line =
-            |(rank, tip, newest)| SuccessorLine { tip, newest, is_preferred: Some(rank) == best };
+        let to_line = |(rank @ (Reverse(state), has_backup), tip, newest)| SuccessorLine {
+            tip,
+            is_live: state == TipState::Live,
+            has_backup,
+            newest,
+            is_preferred: Some(rank) == best,
+        };
         Ok(ranked.into_iter().map(to_line).collect())
     }
 
@@ -269,8 +280,4 @@ impl Catalog<'_> {
         }
         Ok(())
     }
-}
-
-fn is_related(backup: &Manifest, timeline: &Timeline) -> bool {
-    backup.timeline().compare(timeline) != TimelineRelation::Unrelated
 }

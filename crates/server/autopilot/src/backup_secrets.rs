@@ -17,7 +17,7 @@ pub struct BackupSecrets {
     pub configuration: Option<(Variables, Variables)>,
     /// The credential hashes of the revoked machines.
     #[serde(default)]
-    pub revoked_machines: BTreeSet<String>,
+    pub(crate) revoked_machines: BTreeSet<String>,
     /// The user and the expiry time of each revoked certificate, by serial number.
     #[serde(default)]
     pub(crate) revoked_certificates: BTreeMap<String, (String, i64)>,

@@ -2,16 +2,17 @@
 //! drills (trial restores alongside a production cluster).
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Cluster, Etcdctl, Machine, Member, Server};
+use integration::{Cluster, Etcdctl, Machine, Member, Server, WAIT_MAX, eventually};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::{
-    RECIPIENT, identity_files, prepare_with_autopilot, put_and_wait_for_backup, rotate,
-    wait_for_roles,
+    RECIPIENT, identity_files, new_token, prepare_with_autopilot, put_and_wait_for_backup, rotate,
+    wait_for_line, wait_for_roles,
 };
 use crate::migration::put;
 use crate::remedies::check_has_key;
@@ -41,7 +42,7 @@ fn prepare_restoring_member(flags: &[&str]) -> Cluster {
 fn a_majority_stops_with_its_data_and_keys_when_a_partitioned_machine_is_forced() {
     let [mut a, b, c] = three_machines(&[]);
     a.process = None;
-    super::wait_for_line(&b.etcdctl(), &["put", "original", "precious"], &["OK"]);
+    wait_for_line(&b.etcdctl(), &["put", "original", "precious"], &["OK"]);
     let signal = |signal| [&b, &c].map(|it| it.process.as_ref().expect("it runs").signal(signal));
     signal(Signal::STOP);
     a.spawn(&["join", "--", FORCE]).wait_for(READY_LINE);
@@ -222,6 +223,14 @@ fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     member.kill();
     member.wipe();
     member.fail_to_start(&["was restored before"]);
+
+    // The operator keeps that cluster, and retires the restored one.
+    copy(&old_disk, &member.data_dir);
+    member.start();
+    etcdctl.run(&["backup", "save", target, "--new-cluster"]);
+    member.kill();
+    member.wipe();
+    member.fail_to_start(&["was restored before"]);
 }
 
 #[test]
@@ -322,7 +331,7 @@ fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exis
         ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
     let [mut a, mut b, mut c] = three_machines(&flags);
     a.process = None;
-    super::wait_for_line(&b.etcdctl(), &["put", "without a", ""], &["OK"]);
+    wait_for_line(&b.etcdctl(), &["put", "without a", ""], &["OK"]);
     put_and_wait_for_backup(&b.etcdctl(), "later", target);
     let restore = ["init", "--restore", target, "--identity-file", &key, "--number=1"];
     Machine::new("d").check_rejected(&restore, "the cluster still works");
@@ -415,20 +424,55 @@ fn only_a_name_restores_a_point_whose_later_revocations_are_unreadable() {
     machine.wait_for("later revocations are undone");
 }
 
-#[test]
-fn a_clone_that_has_saved_last_undoes_no_revocation_and_no_rotation() {
+/// Starts a machine with the user `app`, saves an encrypted backup, and copies the machine. Returns
+/// the machine, and the paths in `directory` of the target, the identity file and the copy.
+fn back_up_and_clone(directory: &Path) -> (Machine, [String; 3]) {
     let mut machine = Machine::new("a");
-    let backups = TempDir::new().unwrap();
     let [target, users, clone] =
-        ["target", "users", "clone"].map(|it| backups.path().join(it).display().to_string());
-    let [key, _] = identity_files(backups.path());
-    let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
+        ["target", "users", "clone"].map(|it| directory.join(it).display().to_string());
+    let [key, _] = identity_files(directory);
     machine.init(&[]);
     let etcdctl = machine.etcdctl();
     etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
-    etcdctl.run(&save);
+    etcdctl.run(&["backup", "save", &target, "--encrypt-to", RECIPIENT]);
     copy(&machine.stop().file(""), clone.as_ref());
     machine.spawn(&["init"]).wait_for(READY_LINE);
+    (machine, [target, key, clone])
+}
+
+#[test]
+fn a_retired_descendant_keeps_its_revocations_and_a_machine_that_it_has_removed_can_restore() {
+    let backups = TempDir::new().unwrap();
+    let (mut machine, [target, key, clone]) = back_up_and_clone(backups.path());
+    let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
+    let etcdctl = machine.etcdctl();
+    etcdctl.run(&["cert", "revoke", "app"]);
+    let mut other = Machine::new("b");
+    other.spawn(&["join", &new_token(&etcdctl)]).wait_for(READY_LINE);
+    etcdctl.run(&["autopilot", "set", "--voters=2"]);
+    wait_for_line(&etcdctl, &["autopilot", "status"], &["voters: 2, wanted: 2"]);
+    let id = etcdctl.json(&["member", "list"])["header"]["member_id"].as_u64().unwrap();
+    let remove = ["member", "remove", &format!("{id:x}")];
+    eventually(WAIT_MAX, "the removal", || other.etcdctl().try_run(&remove));
+    eventually(WAIT_MAX, "a backup", || other.etcdctl().try_run(&save));
+    other.stop();
+    // The disk is rolled back, and the operator keeps that state.
+    copy(clone.as_ref(), &machine.stop().file(""));
+    machine.spawn(&["init"]).wait_for(READY_LINE);
+    etcdctl.run(&[&save[..], &["--new-cluster"]].concat());
+    let old_credential = fs::read(machine.stop().file("root.pem")).unwrap();
+    fs::remove_dir_all(machine.file("data")).unwrap();
+    machine.init(&["--restore", &target, "--number=1", "--identity-file", &key]);
+    check_is_revoked(&etcdctl, "app");
+    assert_ne!(fs::read(machine.file("root.pem")).unwrap(), old_credential);
+}
+
+#[test]
+fn a_clone_that_has_saved_last_undoes_no_revocation_and_no_rotation() {
+    let backups = TempDir::new().unwrap();
+    let (mut machine, [target, key, clone]) = back_up_and_clone(backups.path());
+    let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
+    let etcdctl = machine.etcdctl();
     etcdctl.run(&["cert", "revoke", "app"]);
     rotate(&etcdctl, &["start", "reissue"], &[]);
     rotate(&etcdctl, &["finish"], &["--yes"]);
@@ -445,18 +489,10 @@ fn a_clone_that_has_saved_last_undoes_no_revocation_and_no_rotation() {
 
 #[test]
 fn a_named_tip_keeps_its_settings_and_gets_the_revocations_of_a_clone() {
-    let mut machine = Machine::new("a");
     let backups = TempDir::new().unwrap();
-    let [target, users, clone] =
-        ["target", "users", "clone"].map(|it| backups.path().join(it).display().to_string());
-    let [key, _] = identity_files(backups.path());
+    let (mut machine, [target, key, clone]) = back_up_and_clone(backups.path());
     let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
-    machine.init(&[]);
     let etcdctl = machine.etcdctl();
-    etcdctl.run(&["cert", "issue", "app", "--prefix=app/", &format!("--dir={users}")]);
-    etcdctl.run(&save);
-    copy(&machine.stop().file(""), clone.as_ref());
-    machine.spawn(&["init"]).wait_for(READY_LINE);
     // Both lines change the registry equally often.
     for hours in [47, 48] {
         etcdctl.run(&["config", "set", &format!("auto-compaction-retention={hours}h"), "--yes"]);

@@ -290,7 +290,7 @@ async fn check_not_repeated(
 pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bool {
     let selected = &selection.backup;
     let revision = selection.revision;
-    let mut forks = newest.timeline().ancestors.iter();
+    let mut forks = newest.timeline().ancestors.iter().filter(|it| it.cause != ForkCause::Forced);
     match selected.timeline().id {
         Some(id) => forks.any(|fork| fork.parent == id && fork.revision == revision),
         None => selected.cluster_id() != newest.cluster_id(),
