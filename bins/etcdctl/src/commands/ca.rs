@@ -114,7 +114,8 @@ const AFTER_START: &str = "The members trust the old and the new CAs. Next:
 const AFTER_REISSUE: &str = "The members move to the new CAs, and still trust the old ones. Next:
   1. Restart each client, and check that it works. The members cannot know which CAs a client
      trusts, and an open connection keeps working with the old one.
-  2. Run `etcdctl ca finish`. Until then, `etcdctl ca abort` returns to the old certificates.";
+  2. Run `etcdctl ca finish`. Until then, `etcdctl ca abort` returns to the old certificates,
+     unless the old keys are lost.";
 
 const LEAK_FLAGS: [&str; 3] = ["lost-machine", "leaked-backup-key", "new-backup-key"];
 

@@ -73,6 +73,10 @@ pub struct CaState {
     /// The trusted CAs whose keys are lost. If there are any, they include `current`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<CaPair>,
+    /// The ID of the timeline that was left behind when the keys were last lost. Its cluster may
+    /// still exist, and does not know the CAs that have replaced them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abandoned_timeline: Option<u64>,
 }
 
 /// The phases of a CA rotation.
@@ -96,11 +100,12 @@ impl CaState {
     }
 
     /// Returns the state that starts a rotation to the `next` CAs, after the keys of all trusted
-    /// CAs were lost.
+    /// CAs were lost together with the voters of `abandoned_timeline`.
     #[must_use]
-    pub fn replace_lost(&self, next: CaPair) -> Self {
+    pub fn replace_lost(&self, next: CaPair, abandoned_timeline: Option<u64>) -> Self {
         let lost = self.trusted().cloned().collect();
-        Self { lost, version: self.version + MISSED_STEPS_MAX, ..self.start_rotation(next) }
+        let version = self.version + MISSED_STEPS_MAX;
+        Self { lost, abandoned_timeline, version, ..self.start_rotation(next) }
     }
 
     /// Returns the state in which machines switch to the new CAs.

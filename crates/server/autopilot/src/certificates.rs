@@ -119,13 +119,17 @@ pub async fn replace_lost_cas(pilot: &Pilot, directory: &MachineDir) -> Result<(
     if let Some(recorded) = recorded_ca_state(&pilot.registry_and_members().0) {
         directory.advance_ca_state(&recorded).map_err(Status::internal)?;
     }
-    directory.replace_lost_cas().map_err(Status::internal)?;
+    let abandoned = lineage::forced_fork(pilot).map(|fork| fork.parent.0);
+    directory.replace_lost_cas(abandoned).map_err(Status::internal)?;
     let state = directory.ca_state().map_err(Status::internal)?;
+    if state.lost.is_empty() {
+        return Ok(());
+    }
     let recorded = pilot.update_registry(|registry, _| {
         machines::adopt_ca_state(registry, &state);
         Ok(())
     });
-    if state.lost.is_empty() { Ok(()) } else { recorded.await }
+    recorded.await
 }
 
 /// Deletes the CA keys from a machine whose member was permanently removed. The keys are deleted

@@ -17,7 +17,8 @@ const REPORT_AFTER_EXPIRY_S: i64 = 24 * 3_600;
 
 impl Pilot {
     /// Adds the earliest expiry time and the number of certificates that expire soon to `page`, for
-    /// each kind of certificate in use.
+    /// each kind of certificate in use. Also adds the number of CAs that must be replaced because
+    /// their keys are lost.
     pub fn write_expiry_metrics(&self, page: &mut Page) {
         let tls_configs = [&self.config.clients.tls, &self.config.peers.tls];
         let now = unix_time_after(Duration::ZERO);
@@ -28,6 +29,9 @@ impl Pilot {
             .flat_map(|entry| entry.own.iter().chain(&entry.client))
             .flat_map(|pair| read(&pair.certificate));
         let ca_state = self.machine_dir().ok().and_then(|directory| directory.ca_state().ok());
+        if let Some(state) = &ca_state {
+            page.add("etcdd_cas_with_lost_keys", &[], 2 * state.lost.len() as u64);
+        }
         // `current[0]` is the client CA's chain. Skip the CA itself, to get the CAs that issued it.
         let issuers = ca_state
             .iter()

@@ -16,7 +16,7 @@ use datadir::RecoveryFiles;
 use futures_util::future::join_all;
 use lifecycle::fencing::TimelineRecord;
 use pki::MachineDir;
-use recovery::{Timeline, TimelineId};
+use recovery::{Fork, Timeline, TimelineId};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use urls::Url;
@@ -102,6 +102,21 @@ pub struct OtherCluster {
     member_dir: PathBuf,
 }
 
+/// The error for data that is older than the promotion whose CAs the machine has.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this machine has the CAs of a promotion, but {} is from before it; move that directory away \
+     to join the promoted cluster; to join the old cluster, move {} away too, and run `etcdd join \
+     --replace` with a new token; if no other voter has the old data, run `etcdd join -- \
+     --force-new-cluster`",
+    .data_dir.display(),
+    .directory.display()
+)]
+pub struct AbandonedData {
+    directory: PathBuf,
+    data_dir: PathBuf,
+}
+
 /// Checks that none of the `peers` runs a different cluster than the one in the data directory.
 ///
 /// # Errors
@@ -141,15 +156,36 @@ pub fn is_force_repeated(data_dir: &Path, previous_had_flag: bool) -> Result<boo
     Ok(lifecycle::force::is_command_repeated(previous_had_flag, &record))
 }
 
-/// Returns the revision at which a forced member has left the timeline on which it last served,
-/// even if an interrupted forced start was repeated since.
+/// Returns the revision at which a forced member has left the timeline on which it last served.
 #[must_use]
 pub fn forked_revision(pilot: &Pilot) -> i64 {
+    let current = || pilot.keyspace.data.published().snapshot.revision().0;
+    forced_fork(pilot).map_or_else(current, |fork| fork.revision)
+}
+
+/// Returns where a forced member has left the timeline on which it last served, even if an
+/// interrupted forced start was repeated since.
+pub(crate) fn forced_fork(pilot: &Pilot) -> Option<Fork> {
     let state = pilot.keyspace.data.published();
     let served = Lineage::read(&pilot.config.storage.data_dir).and_then(|it| it.timeline);
     let mut forks = state.timeline().ancestors.iter();
-    let fork = forks.find(|fork| served.is_none_or(|id| fork.parent == id));
-    fork.map_or(state.snapshot.revision().0, |fork| fork.revision)
+    forks.find(|fork| served.is_none_or(|id| fork.parent == id)).copied()
+}
+
+/// Checks that the data is not from before a promotion whose CAs this machine has. The member would
+/// trust CAs that its peers do not, and would sign with them.
+///
+/// # Errors
+///
+/// Returns an error that says how to keep either side.
+pub fn check_not_abandoned(directory: &MachineDir, data_dir: &Path) -> Result<(), AbandonedData> {
+    // The start reports an unreadable record, and fetches lost CAs from a voter.
+    let timeline = recorded_timeline(data_dir).ok().and_then(|it| it.id);
+    let abandoned = directory.ca_state().ok().and_then(|it| it.abandoned_timeline);
+    if timeline.is_some_and(|id| Some(id.0) == abandoned) {
+        return Err(AbandonedData { directory: directory.0.clone(), data_dir: data_dir.into() });
+    }
+    Ok(())
 }
 
 /// Returns the timeline that is recorded in a data directory.

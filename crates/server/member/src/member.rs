@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use autopilot::{certificates, settings};
+use autopilot::{certificates, lineage, settings};
 use config::Error;
 use futures_util::future::BoxFuture;
 use host::MemberHandle;
@@ -65,6 +65,8 @@ impl Member {
         let root_password = root_password::read(&checked.config)?;
         if let Some(directory) = checked.config.autopilot.machine_dir.clone().map(MachineDir) {
             settings::check_files(&directory).map_err(|error| Error::Bootstrap(error.into()))?;
+            lineage::check_not_abandoned(&directory, &checked.config.storage.data_dir)
+                .map_err(|error| Error::Bootstrap(error.to_string()))?;
             if let Err(error) = certificates::renew_if_due(&directory, &checked.config).await {
                 warn!("error" = %error, "starting with certificates that are due for renewal");
             }

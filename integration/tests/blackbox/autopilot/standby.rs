@@ -76,6 +76,7 @@ fn old_clients_work_after_a_promotion_until_the_new_cas_replace_the_lost_ones() 
     can_write(&old_client);
     assert_eq!(fs::read(standby.file("server.pem")).unwrap(), old_certificate);
     check_fails(&etcdctl, "ca abort", "are lost");
+    Report::wait_for(&etcdctl, &[], &["ca-keys-lost"]);
     let new_client = standby.issue("new", &joined[0]);
     can_write(&new_client);
 
@@ -83,6 +84,7 @@ fn old_clients_work_after_a_promotion_until_the_new_cas_replace_the_lost_ones() 
         eventually(WAIT_MAX, step, || etcdctl.try_run(&["ca", step, "--force"]));
     }
     can_write(&new_client.to(&[standby.url()]));
+    Report::wait_for(&etcdctl, &[], &["!ca-keys-lost"]);
     old_client.try_run(&["get", "app/key", "--command-timeout=2s"]).expect_err("its CA is retired");
 }
 
@@ -205,6 +207,22 @@ fn the_cas_of_an_undone_promotion_do_not_reach_the_cluster_that_is_kept() {
     standby.spawn(&["join", &token, "--standby", "--replace"]).wait_for(READY_LINE);
     can_write(&standby.etcdctl());
     assert_eq!([voter, standby].map(|it| fs::read(it.file("ca.crt")).unwrap() == cas), [true; 2]);
+}
+
+#[test]
+fn a_voter_that_has_followed_a_promotion_runs_its_old_data_only_if_forced() {
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    standby.stop();
+    can_write(&voter.etcdctl());
+    let old_data = voter.dir.path().join("old");
+    fs::rename(voter.stop().file("data"), &old_data).unwrap();
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    voter.spawn(&["init"]).wait_for(READY_LINE);
+    standby.stop();
+    copy(&old_data, &voter.stop().file("data"));
+    voter.spawn(&["init"]).wait_for("has the CAs of a promotion");
+    voter.spawn(&["join", "--", "--force-new-cluster"]).wait_for(READY_LINE);
+    assert_eq!(voter.etcdctl().run(&["get", "app/key"]), "app/key\nvalue\n");
 }
 
 #[test]

@@ -180,6 +180,8 @@ checks! {
     BackupUnscheduled "backup-unscheduled",
     /// A standby has not been up to date for a while.
     StandbyLagging "standby-lagging",
+    /// The members still trust the CAs of a lost site.
+    CaKeysLost "ca-keys-lost",
 }
 
 impl DoctorReport {

@@ -84,14 +84,14 @@ impl MachineDir {
 
     /// Generates new CAs, and [starts a rotation](CaState::replace_lost) to them, unless the
     /// machine has the keys of the trusted CAs.
-    pub fn replace_lost_cas(&self) -> Result<(), Error> {
+    pub fn replace_lost_cas(&self, abandoned_timeline: Option<u64>) -> Result<(), Error> {
         let _lock = self.lock()?;
         self.check_readable()?;
         if self.keyring().is_ok_and(|keyring| keyring.is_complete()) {
             return Ok(());
         }
         let next = Keyring::from(SigningCas::generate(None)?);
-        let state = self.ca_state()?.replace_lost(next.state.current);
+        let state = self.ca_state()?.replace_lost(next.state.current, abandoned_timeline);
         self.merge_keys(&next.keys)?;
         self.write_state(&state)
     }

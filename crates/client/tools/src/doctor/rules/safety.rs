@@ -33,6 +33,7 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
         .into_iter()
         .filter(|kind| *kind != "member" || !has_member_finding);
     report.findings.extend(kinds.filter_map(|kind| check_reported_expiry(latest, kind)));
+    report.findings.extend(check_lost_cas(latest));
     match &evidence.auth_enabled {
         Ok(true) => {}
         Ok(false) => report.findings.push(auth_disabled_finding(evidence)),
@@ -127,6 +128,19 @@ fn check_expiry(
         }
         None => finding.with_advice(advice, command),
     });
+}
+
+/// Reports the CA rotation that a promotion has started, until it is finished.
+fn check_lost_cas(latest: &ClusterSample) -> Option<Finding> {
+    let members = Vec::from_iter(latest.member_metrics().filter_map(|(member, metrics)| {
+        (metrics.value("etcdd_cas_with_lost_keys")? > 0.0).then_some(member)
+    }));
+    let summary = "the CA keys of the lost site still grant access";
+    let advice = "renew each client's certificate, and then finish the CA rotation";
+    let evidence = format!("{} trusts the old and the new CAs", members.first()?.label());
+    let finding = Finding::new(Check::CaKeysLost, Severity::Warning, summary);
+    let finding = finding.with_members(members).with_evidence([evidence]);
+    Some(finding.with_advice(advice, "etcdctl ca status"))
 }
 
 /// Reports expiring certificates of one `kind` (`ca`, `member` or `user`), using the counts in the
