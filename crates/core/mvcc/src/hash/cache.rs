@@ -18,9 +18,9 @@ use crate::crc::CrcSuffix;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
 
-/// The block size. Each superseded version costs rereading two blocks, and 8 GiB of data need up to
-/// 6 MiB of checksums. Small in tests, so that there are many blocks.
-const BLOCK_BYTES: u64 = if cfg!(test) { 60 } else { 32 << 10 };
+/// The block size. Each superseded version costs rereading a block, and 8 GiB of data need 8 to 16
+/// MiB of checksums. Small in tests, so that there are many blocks.
+const BLOCK_BYTES: u64 = if cfg!(test) { 90 } else { 32 << 10 };
 
 /// The maximum number of superseded versions that the cache tracks, which take 16 MiB.
 const SUPERSEDED_MAX: usize = if cfg!(test) { 60 } else { 1 << 20 };
@@ -35,8 +35,22 @@ pub struct HashCache {
     compacted: Revision,
     /// The versions at or below `compacted` that are superseded as of `revision`, sorted.
     superseded: Vec<RevisionKey>,
-    /// The first version and the checksum of each block. A block ends where the next one starts.
-    blocks: Vec<(RevisionKey, CrcSuffix)>,
+    blocks: Vec<HashBlock>,
+}
+
+/// The checksum of consecutive versions. A block ends where the next one starts.
+#[derive(Clone, Copy, Debug)]
+struct HashBlock {
+    first: RevisionKey,
+    crc: CrcSuffix,
+    /// Whether the block has shrunk so much that it is merged when a neighbor is reread.
+    is_small: bool,
+}
+
+impl HashBlock {
+    fn new(first: RevisionKey, hasher: VersionHasher) -> Self {
+        Self { first, is_small: hasher.bytes < BLOCK_BYTES / 2, crc: hasher.finish() }
+    }
 }
 
 impl HashCache {
@@ -68,7 +82,7 @@ impl HashCache {
         }
         let Some(stale) = cached.find_stale_blocks(reader, revision)? else { return Ok(None) };
         let blocks = cached.rehash(reader, &stale, RevisionKey::first(revision.next()))?;
-        let hash = combine_checksums(blocks.iter().map(|(_, crc)| *crc));
+        let hash = combine_checksums(blocks.iter().map(|block| block.crc));
         let store_identity = Arc::clone(&reader.store.identity);
         *self = Self { store_identity, revision, compacted, blocks, ..cached };
         Ok(Some(Hash { hash, compacted, revision }))
@@ -83,11 +97,12 @@ impl HashCache {
     ) -> Result<Option<Vec<bool>>, Fault> {
         let compacted = reader.store.compacted;
         let mut stale = alloc::vec![false; self.blocks.len()];
-        // Also mark the preceding block, so that blocks that have shrunk are merged.
         let mut mark_stale = |first: RevisionKey, last: RevisionKey| {
             let [from, to] =
-                [first, last].map(|at| self.blocks.partition_point(|entry| entry.0 <= at));
-            stale[from.saturating_sub(2)..to].fill(true);
+                [first, last].map(|at| self.blocks.partition_point(|block| block.first <= at));
+            let is_small = |index| self.blocks.get(index).is_some_and(|it: &HashBlock| it.is_small);
+            let from = from.saturating_sub(1 + usize::from(from >= 2 && is_small(from - 2)));
+            stale[from..to + usize::from(is_small(to))].fill(true);
         };
         let mut unread = revision_range(self.revision, revision);
         // A new compacted revision changes which versions the hash includes, so rebuild
@@ -124,14 +139,14 @@ impl HashCache {
         reader: &Reader<'_>,
         stale: &[bool],
         end: RevisionKey,
-    ) -> Result<Vec<(RevisionKey, CrcSuffix)>, Fault> {
+    ) -> Result<Vec<HashBlock>, Fault> {
         assert_eq!(stale.len(), self.blocks.len(), "each block needs a staleness flag");
         let mut blocks = Vec::new();
         let mut start = RevisionKey::default();
         for (pair, _) in self.blocks.windows(2).zip(stale).filter(|(_, is_stale)| !**is_stale) {
-            self.hash_range(reader, start..pair[0].0, &mut blocks)?;
+            self.hash_range(reader, start..pair[0].first, &mut blocks)?;
             blocks.push(pair[0]);
-            start = pair[1].0;
+            start = pair[1].first;
         }
         self.hash_range(reader, start..end, &mut blocks)?;
         Ok(blocks)
@@ -142,7 +157,7 @@ impl HashCache {
         &self,
         reader: &Reader<'_>,
         range: Range<RevisionKey>,
-        blocks: &mut Vec<(RevisionKey, CrcSuffix)>,
+        blocks: &mut Vec<HashBlock>,
     ) -> Result<(), Fault> {
         let mut first = range.start;
         let mut block = VersionHasher::default();
@@ -152,12 +167,20 @@ impl HashCache {
             reader.store.compacted,
             |at, version| {
                 if block.bytes >= BLOCK_BYTES {
-                    blocks.push((mem::replace(&mut first, at), mem::take(&mut block).finish()));
+                    blocks
+                        .push(HashBlock::new(mem::replace(&mut first, at), mem::take(&mut block)));
                 }
                 block.add(at, version);
             },
         )?;
-        blocks.extend((block.bytes > 0).then(|| (first, block.finish())));
+        blocks.extend((block.bytes > 0).then(|| HashBlock::new(first, block)));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+impl HashCache {
+    pub(crate) fn block_count(&self) -> usize {
+        self.blocks.len()
     }
 }

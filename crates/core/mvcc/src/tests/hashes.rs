@@ -1,6 +1,8 @@
 //! Tests the hash where etcd's rules depend on whether any key is left, and the cost of a cached
 //! hash.
 
+use alloc::vec::Vec;
+
 use units::Revision;
 
 use super::counting_view::CountingView;
@@ -69,6 +71,23 @@ fn a_cached_hash_reads_only_the_versions_near_a_change() {
     for key in [100, 200, 7].map(numbered_key) {
         world.run(&[put(&key, "1")]);
         let read = versions_read(&world);
-        assert!(read <= 15, "{read} versions were read after a put of {key}");
+        assert!(read <= 10, "{read} versions were read after a put of {key}");
+    }
+}
+
+#[test]
+fn the_cache_merges_blocks_that_have_shrunk_in_either_order() {
+    for order in [Vec::from_iter(0..72), Vec::from_iter((0..72).rev())] {
+        let mut world = World::with_keys(72, |_| 0);
+        let mut cache = HashCache::default();
+        world.compact(2);
+        for key in order.into_iter().filter(|key| key % 3 != 0).map(numbered_key) {
+            world.run(&[put(&key, "1")]);
+            cache.hash(&world.key_view.reader(), Revision(0)).expect("no faults");
+        }
+        let mut fresh = HashCache::default();
+        fresh.hash(&world.key_view.reader(), Revision(0)).expect("no faults");
+        let counts = [cache, fresh].map(|it| it.block_count());
+        assert!(3 * counts[0] <= 4 * counts[1], "{counts:?}");
     }
 }
