@@ -31,12 +31,14 @@ fn write(engine: &LsmBackend, round: u32) {
     }
 }
 
-/// Creates an engine directory with some data, and closes the engine cleanly.
+/// Creates an engine directory with some data, and closes the engine cleanly. No merge is due,
+/// which could replace a damaged file before the test reads it.
 fn populated_directory() -> (TempDir, PathBuf) {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let directory = temp_dir.path().join("engine");
     let engine = open(&directory).expect("the engine opens");
     write(&engine, 1);
+    engine.defragment().expect("there is room");
     engine.sync().expect("it is synced");
     drop(engine);
     (temp_dir, directory)
