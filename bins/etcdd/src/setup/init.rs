@@ -405,6 +405,8 @@ async fn register(
     });
     if registered.await.map_err(|status| status.message().to_owned())? {
         credential = replacement;
+        // A renewal would keep intact certificates from lost CAs.
+        directory.set(MachineDir::ROOT, None)?;
         directory.set_credential(Some(&credential))?;
         directory.renew(&keyring, &autopilot::profile(config, &credential)?)?;
     }

@@ -460,11 +460,11 @@ fn a_retired_descendant_keeps_its_revocations_and_a_machine_that_it_has_removed_
     copy(clone.as_ref(), &machine.stop().file(""));
     machine.spawn(&["init"]).wait_for(READY_LINE);
     etcdctl.run(&[&save[..], &["--new-cluster"]].concat());
-    let old_credential = fs::read(machine.stop().file("root.pem")).unwrap();
+    let old_credential = fs::read(machine.stop().file("credential.json")).unwrap();
     fs::remove_dir_all(machine.file("data")).unwrap();
     machine.init(&["--restore", &target, "--number=1", "--identity-file", &key]);
     check_is_revoked(&etcdctl, "app");
-    assert_ne!(fs::read(machine.file("root.pem")).unwrap(), old_credential);
+    assert_ne!(fs::read(machine.file("credential.json")).unwrap(), old_credential);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::fs;
 
 use harness::READY_LINE;
-use integration::{Etcdctl, Machine, WAIT_MAX, eventually};
+use integration::{Cluster, Etcdctl, Machine, WAIT_MAX, eventually};
 use tempfile::TempDir;
 
 use super::{
@@ -167,13 +167,23 @@ fn the_backups_of_an_abandoned_promotion_are_not_recommended() {
 
 #[test]
 fn a_forced_start_promotes_a_standby_and_retires_no_tip_of_an_unrelated_cluster() {
-    let backups = TempDir::new().unwrap();
+    let mut unrelated = Machine::new("c");
+    unrelated.init(&[]);
+    check_promotion_keeps_tip_of(&unrelated.etcdctl());
+}
+
+#[test]
+fn a_promotion_retires_no_tip_of_etcd_which_has_no_timeline() {
+    let etcd = Cluster::start_genuine("3.7", 1, &[]);
+    check_promotion_keeps_tip_of(&etcd.own_etcdctl());
+}
+
+fn check_promotion_keeps_tip_of(unrelated: &Etcdctl) {
+    let backups = TempDir::new().expect("there is room for a directory");
     let target = &backups.path().display().to_string();
     let [mut voter, mut standby] = voter_and_standby(&[]);
     voter.stop();
-    let mut unrelated = Machine::new("c");
-    unrelated.init(&[]);
-    unrelated.etcdctl().run(&["backup", "save", target]);
+    unrelated.run(&["backup", "save", target]);
     append_setting(standby.stop(), &format!("ETCD_BACKUP_TARGET={target}"));
     standby.spawn(&["join", "--", "--force-new-cluster"]).wait_for("had reached revision 1.");
     standby.wait_for(READY_LINE);
@@ -223,6 +233,24 @@ fn a_voter_that_has_followed_a_promotion_runs_its_old_data_only_if_forced() {
     voter.spawn(&["init"]).wait_for("has the CAs of a promotion");
     voter.spawn(&["join", "--", "--force-new-cluster"]).wait_for(READY_LINE);
     assert_eq!(voter.etcdctl().run(&["get", "app/key"]), "app/key\nvalue\n");
+}
+
+#[test]
+fn an_old_voter_that_the_promoted_side_has_removed_can_restore_its_backups() {
+    let backups = TempDir::new().unwrap();
+    let target = &backups.path().display().to_string();
+    let [key, _] = identity_files(backups.path());
+    let [mut voter, mut standby] = voter_and_standby(&[]);
+    fs::remove_dir_all(voter.stop().file("data")).unwrap();
+    standby.spawn(&["promote"]).wait_for(READY_LINE);
+    let etcdctl = standby.etcdctl();
+    let status = etcdctl.run(&["autopilot", "status"]);
+    let row = status.lines().find(|line| line.contains(" a │")).expect("the old voter is listed");
+    etcdctl.run(&["member", "remove", row.split_whitespace().nth(1).unwrap()]);
+    etcdctl.run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
+    standby.stop();
+    voter.init(&["--restore", target, "--identity-file", &key]);
+    voter.etcdctl().run(&["put", "key", "value"]);
 }
 
 #[test]
