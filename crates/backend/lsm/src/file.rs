@@ -6,11 +6,12 @@ use std::fs;
 use std::io::ErrorKind;
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use backend::Fault;
 use home::{ContentDir, allocated_bytes, is_damage};
+use lsm_tree::table::Block;
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TableId, TreeId};
 use parking_lot::Mutex;
 
@@ -47,7 +48,7 @@ pub(crate) struct TreeDir {
 
 /// An open, immutable file of sorted records. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct SstFile(Arc<(Table, FileGuard)>);
+pub(crate) struct SstFile(Arc<(Table, FileGuard, OnceLock<Block>)>);
 
 /// Owns an SST file's path. Dropping the guard deletes the file, unless the manifest lists it.
 pub(crate) struct FileGuard {
@@ -173,7 +174,7 @@ impl FileGuard {
                 // Some file systems report the blocks of a new file only seconds later.
                 self.disk_bytes = allocated_bytes(&metadata).max(metadata.len());
                 self.dir.sst_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
-                Ok(SstFile(Arc::new((table, self))))
+                Ok(SstFile(Arc::new((table, self, OnceLock::new()))))
             }
             // The ID that is stored in the file does not match the file's name.
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
@@ -206,6 +207,12 @@ impl Drop for FileGuard {
 }
 
 impl SstFile {
+    /// Returns the place where scans keep the top level of a partitioned index. With long keys, it
+    /// can be too large for the block cache, and each scan would have to read it again.
+    pub(crate) fn partition_list(&self) -> &OnceLock<Block> {
+        &self.0.2
+    }
+
     /// Returns the file's manifest entry.
     pub(crate) fn manifest_entry(&self) -> ManifestEntry {
         ManifestEntry {

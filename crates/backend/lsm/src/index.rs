@@ -4,9 +4,16 @@
 //! leaves share one buffer. For each key, a leaf stores an *abbreviation*: the eight bytes that
 //! follow the leaf's common prefix. The full key is read only when abbreviations are equal.
 
+use std::hint::{black_box, select_unpredictable};
 use std::ops::{Bound, Range};
 
 use backend::Direction;
+
+/// The size of a CPU cache line.
+pub(crate) const CACHE_LINE_BYTES: usize = 64;
+
+/// The maximum number of keys that are set together. That takes about ten microseconds.
+pub(crate) const BATCH_KEYS_MAX: usize = 48;
 
 /// The capacity of a leaf. This many keys take six cache lines.
 const LEAF_KEYS_MAX: usize = 32;
@@ -38,20 +45,82 @@ impl MemtableIndex {
         leaf.search(key, key_of).ok().map(|position| leaf.ids[position])
     }
 
-    /// Inserts or updates `key`. `update` receives the previous ID, if any, and returns the new
-    /// one.
-    pub(crate) fn set<'a>(
+    /// Inserts or updates up to [`BATCH_KEYS_MAX`] keys in order. `update` receives a key's
+    /// position in `keys` and its previous ID, if any, and returns the new ID.
+    pub(crate) fn set_all<'a>(
         &mut self,
-        key: &[u8],
+        keys: &[&[u8]],
         key_of: impl Fn(u32) -> &'a [u8],
-        update: impl FnOnce(Option<u32>) -> u32,
+        mut update: impl FnMut(usize, Option<u32>) -> u32,
     ) {
         if self.leaves.is_empty() {
             let (abbreviations, ids) = Default::default();
             self.leaves
                 .push((0..0, Box::new(IndexLeaf { len: 0, prefix_len: 1, abbreviations, ids })));
         }
-        let leaf_index = self.find_leaf(key);
+        let leaf_count = self.leaves.len();
+        let mut leaf_indexes = [leaf_count - 1; BATCH_KEYS_MAX];
+        let leaf_indexes = &mut leaf_indexes[..keys.len()];
+        // Appends, which are common, need no search.
+        if !keys.iter().all(|key| self.starts_at_or_before(leaf_count - 1, key)) {
+            self.find_leaves(keys, leaf_indexes);
+            self.prefetch(keys, leaf_indexes, &key_of);
+        }
+        for (position, (key, &first)) in keys.iter().zip(&*leaf_indexes).enumerate() {
+            // Each split since the search may have moved the key's leaf by one.
+            let moved = &self.leaves[first + 1..=first + self.leaves.len() - leaf_count];
+            let leaf_index = first
+                + moved.partition_point(|(bound, _)| self.lower_bounds[bound.clone()] <= **key);
+            self.set(leaf_index, key, &key_of, |previous| update(position, previous));
+        }
+    }
+
+    /// Finds the leaf of each key. The binary searches advance together, so that their cache misses
+    /// overlap.
+    fn find_leaves(&self, keys: &[&[u8]], leaf_indexes: &mut [usize]) {
+        leaf_indexes.fill(0);
+        let mut candidates = self.leaves.len();
+        while candidates > 1 {
+            let half = candidates / 2;
+            for (key, first) in keys.iter().zip(&mut *leaf_indexes) {
+                let is_later = self.starts_at_or_before(*first + half, key);
+                *first = select_unpredictable(is_later, *first + half, *first);
+            }
+            candidates -= half;
+        }
+    }
+
+    /// Loads the leaves of these keys into the CPU cache, and then the stored keys that a search
+    /// will compare them with. Doing each step for all keys together overlaps the cache misses.
+    fn prefetch<'a>(
+        &self,
+        keys: &[&[u8]],
+        leaf_indexes: &[usize],
+        key_of: impl Fn(u32) -> &'a [u8],
+    ) {
+        let leaves = || leaf_indexes.iter().map(|index| &*self.leaves[*index].1);
+        black_box(leaves().fold(0, |all, leaf| {
+            let lines = leaf.abbreviations.iter().step_by(CACHE_LINE_BYTES / size_of::<u64>());
+            let ids = leaf.ids.iter().step_by(CACHE_LINE_BYTES / size_of::<u32>());
+            all | lines.fold(leaf.len as u64, |all, word| all | word)
+                | u64::from(ids.fold(0, |all, id| all | id))
+        }));
+        let mut equal_ids = [None; BATCH_KEYS_MAX];
+        for ((leaf, key), id) in leaves().zip(keys).zip(&mut equal_ids) {
+            let equal = leaf.equal_abbreviations(abbreviate(key, leaf.prefix_len));
+            *id = leaf.ids[equal].last().copied();
+        }
+        black_box(equal_ids.into_iter().flatten().fold(0, |all, id| all | key_of(id)[0]));
+    }
+
+    /// Inserts or updates a key that is in the range of this leaf.
+    fn set<'a>(
+        &mut self,
+        leaf_index: usize,
+        key: &[u8],
+        key_of: impl Fn(u32) -> &'a [u8],
+        update: impl FnOnce(Option<u32>) -> u32,
+    ) {
         let leaf = &mut *self.leaves[leaf_index].1;
         match leaf.search(key, &key_of) {
             Ok(position) => leaf.ids[position] = update(Some(leaf.ids[position])),
@@ -106,13 +175,17 @@ impl MemtableIndex {
 
     /// Returns the index of the leaf whose range contains `key`, or 0 if there are no leaves.
     fn find_leaf(&self, key: &[u8]) -> usize {
-        let starts_at_or_before =
-            |(bound, _): &(Range<usize>, _)| self.lower_bounds[bound.clone()] <= *key;
-        // Fast path for appends, which are common.
-        if self.leaves.len() < 2 || self.leaves.last().is_some_and(starts_at_or_before) {
+        // Fast path for the newest keys of an append-only table.
+        if self.leaves.len() < 2 || self.starts_at_or_before(self.leaves.len() - 1, key) {
             return self.leaves.len().saturating_sub(1);
         }
-        self.leaves.partition_point(starts_at_or_before) - 1
+        let mut leaf_index = [0];
+        self.find_leaves(&[key], &mut leaf_index);
+        leaf_index[0]
+    }
+
+    fn starts_at_or_before(&self, leaf_index: usize, key: &[u8]) -> bool {
+        self.lower_bounds[self.leaves[leaf_index].0.clone()] <= *key
     }
 
     /// Splits a full leaf, moving the keys from position `split_at` onwards into a new leaf.
@@ -161,13 +234,18 @@ impl IndexLeaf {
         if abbreviations.last().is_some_and(is_below) {
             return Err(self.len);
         }
+        let equal = self.equal_abbreviations(target);
+        let start = equal.start;
+        let found = self.ids[equal].binary_search_by(|at| key_of(*at).cmp(key));
+        found.map(|at| start + at).map_err(|at| start + at)
+    }
+
+    /// Returns the positions of the keys whose abbreviation is `target`.
+    fn equal_abbreviations(&self, target: u64) -> Range<usize> {
+        let abbreviations = &self.abbreviations[..self.len];
         // Unlike a binary search, a linear count lets the CPU load all cache lines in parallel.
         let start = abbreviations.iter().filter(|other| **other < target).count();
-        let equal_count =
-            abbreviations[start..].iter().take_while(|other| **other == target).count();
-        let found =
-            self.ids[start..start + equal_count].binary_search_by(|at| key_of(*at).cmp(key));
-        found.map(|at| start + at).map_err(|at| start + at)
+        start..start + abbreviations[start..].iter().take_while(|other| **other == target).count()
     }
 
     /// Switches to the longer common prefix `prefix_len` and recomputes the abbreviations, but only
@@ -218,7 +296,7 @@ mod tests {
         let leaf_lengths = |ids: Vec<u32>| {
             let mut index = MemtableIndex::default();
             let key_of = |id: u32| &keys[id as usize][..];
-            ids.into_iter().for_each(|id| index.set(key_of(id), key_of, |_| id));
+            ids.into_iter().for_each(|id| index.set_all(&[key_of(id)], key_of, |_, _| id));
             Vec::from_iter(index.leaves.iter().map(|(_, leaf)| leaf.len))
         };
         assert_eq!(leaf_lengths((0..64).collect()), [31, 31, 2]);
@@ -238,7 +316,8 @@ mod tests {
             let key_of = |at: u32| &keys[at as usize][..];
             let mut index = MemtableIndex::default();
             let mut map = BTreeMap::<Vec<u8>, u32>::new();
-            for (number, new_key) in (0..).zip(&keys) {
+            let mut number = 0;
+            while (number as usize) < keys.len() {
                 let probe = &key(&mut rng)[..];
                 assert_eq!(index.get(probe, key_of), map.get(probe).copied());
                 for bound in [Included(probe), Excluded(probe), Unbounded] {
@@ -249,9 +328,13 @@ mod tests {
                     let below = map.range::<[u8], _>((Unbounded, bound)).map(|(_, at)| at).rev();
                     assert!(below.take(down.len().max(1)).eq(down), "{seed}: below {bound:?}");
                 }
-                index.set(new_key, key_of, |previous| {
-                    assert_eq!(previous, map.insert(new_key.clone(), number));
-                    number
+                let count = if rng.u8(..20) == 0 { rng.usize(1..=BATCH_KEYS_MAX) } else { 1 };
+                let batch = keys[number as usize..].iter().take(count);
+                let batch = Vec::from_iter(batch.map(Vec::as_slice));
+                index.set_all(&batch, key_of, |position, previous| {
+                    assert_eq!(previous, map.insert(batch[position].to_vec(), number));
+                    number += 1;
+                    number - 1
                 });
             }
             assert!(index.leaves.iter().any(|(_, leaf)| leaf.prefix_len > 1));

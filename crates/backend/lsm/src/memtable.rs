@@ -22,19 +22,16 @@ use lsm_tree::{InternalValue, SeqNo, ValueType};
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::bounds::ScanBounds;
-use crate::index::{MemtableIndex, abbreviate};
+use crate::index::{BATCH_KEYS_MAX, CACHE_LINE_BYTES, MemtableIndex, abbreviate};
 use crate::value::{COPIED_BYTES_MAX, copy_value};
 
 /// The number of possible table IDs.
 const TABLE_COUNT: usize = 1 << u8::BITS;
-/// The maximum number of changes per chunk. Inserting them locks an index for about ten
-/// microseconds.
-const CHUNK_CHANGES_MAX: usize = 48;
+/// The maximum number of changes per chunk. An index is locked while they are inserted.
+const CHUNK_CHANGES_MAX: usize = BATCH_KEYS_MAX;
 /// The memory that a change uses in addition to its key and value: its `KeyVersion`, and its share
 /// of an index.
 const CHANGE_OVERHEAD_BYTES: usize = size_of::<KeyVersion>() + 24;
-/// The size of a CPU cache line.
-pub(crate) const CACHE_LINE_BYTES: usize = 64;
 /// The maximum number of cache lines to prefetch per record. The hardware prefetcher loads the
 /// rest.
 const PREFETCH_LINES_MAX: usize = 8;
@@ -256,19 +253,21 @@ impl Memtable {
         self.bytes.fetch_add((changes.len() * CHANGE_OVERHEAD_BYTES) as u64, Ordering::Relaxed);
         let chunk = self.push_chunk(bytes.into());
         let (span, index) = &self.tables[usize::from(changes[0].0.id)];
-        let mut index = index.write();
         let bytes = &self.chunks[chunk as usize][..];
-        for (key, value) in locations.drain(..) {
-            let push_version = |older: Option<u32>| {
-                to_u32(self.versions.push_with(|own_id| {
-                    let older = older.unwrap_or(to_u32(own_id));
-                    KeyVersion { seqno, chunk, key_offsets: key, value, older_id: older }
-                }))
-            };
-            let key = &bytes[key[0] as usize..key[1] as usize];
+        let mut keys = [&bytes[..0]; CHUNK_CHANGES_MAX];
+        for (key, ([start, end], _)) in keys.iter_mut().zip(&*locations) {
+            *key = &bytes[*start as usize..*end as usize];
             span.include(key_prefix(key));
-            index.set(key, |id| self.key(id), push_version);
         }
+        let push_version = |position: usize, older: Option<u32>| {
+            let (key_offsets, value) = locations[position];
+            to_u32(self.versions.push_with(|own_id| {
+                let older_id = older.unwrap_or(to_u32(own_id));
+                KeyVersion { seqno, chunk, key_offsets, value, older_id }
+            }))
+        };
+        index.write().set_all(&keys[..locations.len()], |id| self.key(id), push_version);
+        locations.clear();
     }
 
     /// Appends a chunk, and returns its index.

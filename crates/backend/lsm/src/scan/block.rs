@@ -8,7 +8,7 @@ use lsm_tree::{SeqNo, Slice};
 
 use super::RecordRef;
 use crate::bounds::ScanBounds;
-use crate::memtable::CACHE_LINE_BYTES;
+use crate::index::CACHE_LINE_BYTES;
 
 /// The number of a block's cache lines to prefetch. A block is longer only if it ends with one
 /// large value.

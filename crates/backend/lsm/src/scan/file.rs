@@ -10,6 +10,7 @@ use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{Error, GlobalTableId, Result, SeqNo, Table, TreeId};
 
 use super::block::DecodedBlock;
+use crate::file::SstFile;
 use crate::value::ShortReads;
 
 /// The maximum number of index entries to read in one batch. Each batch starts with a search for
@@ -39,7 +40,7 @@ impl<'a> BlockIter<'a> {
     /// Starts at the first block that may contain `from` or a key beyond it. If `from` is `None`,
     /// covers the whole file.
     pub(super) fn open(
-        table: &'a Table,
+        table: &'a SstFile,
         tree_id: TreeId,
         direction: Direction,
         from: Option<&[u8]>,
@@ -48,8 +49,15 @@ impl<'a> BlockIter<'a> {
         let buffer = BlockReadBuffer::default();
         let mut loader = BlockLoader { table, id, file: None, fills_cache: true, buffer };
         // `tli` is the top-level index.
-        let index = IndexBlock::new(loader.load(table.regions.tli, BlockType::Index)?);
         let is_partitioned = table.regions.index.is_some();
+        let index = match table.partition_list().get() {
+            Some(block) => block.clone(),
+            None => loader.load(table.regions.tli, BlockType::Index)?,
+        };
+        if is_partitioned {
+            table.partition_list().get_or_init(|| index.clone());
+        }
+        let index = IndexBlock::new(index);
         let top_index = IndexCursor::new(index, direction, from);
         let mut this = Self { loader, direction, top_index, partition: None, is_partitioned };
         if is_partitioned {
@@ -245,7 +253,7 @@ mod tests {
     use crate::tree::tests::tree_setup;
 
     /// Reads all values of a file as a long scan does, with read-ahead.
-    fn read_values(table: &Table, tree_id: TreeId) -> Result<Vec<Vec<u8>>> {
+    fn read_values(table: &SstFile, tree_id: TreeId) -> Result<Vec<Vec<u8>>> {
         let mut blocks = BlockIter::open(table, tree_id, Direction::Ascending, None)?;
         blocks.stop_caching();
         let mut block = DecodedBlock::default();
@@ -255,6 +263,28 @@ mod tests {
         }
         assert!(!blocks.loader.buffer.bytes.is_empty(), "the scan has not used its buffer");
         Ok(values)
+    }
+
+    #[test]
+    fn a_top_level_index_that_exceeds_the_cache_is_read_only_once() {
+        let temp_dir = tempfile::tempdir().expect("the temporary directory should be created");
+        let (dir, _) = tree_setup(temp_dir.path(), u64::MAX, || u64::MAX);
+        std::fs::create_dir_all(dir.sst_dir()).expect("the SST directory should be created");
+        let mut output = SstWriter::new(&dir, u64::MAX, &[]);
+        // The short keys choose small partitions, so each long key gets one of its own.
+        for number in 0_u32..1_200 {
+            let key = number.to_be_bytes().repeat(if number < 1_000 { 1 } else { 2_000 });
+            let record = InternalValue::from_components(key, "value", 0, ValueType::Value);
+            output.push(record).expect("the write should succeed");
+        }
+        let table = &output.finish().expect("the write should succeed")[0];
+        let index = table.regions.tli;
+        assert!(index.size() > 1 << 20, "the index fits into the cache");
+        let open = || BlockIter::open(table, dir.tree_id, Direction::Ascending, None).map(drop);
+        open().expect("the file should be readable");
+        let file = File::options().write(true).open(&*table.path).expect("the file should open");
+        file.write_all_at(&[0; 64], *index.offset()).expect("the index should be overwritten");
+        open().expect("the index should not be read again");
     }
 
     #[test]
