@@ -14,6 +14,7 @@ use bytes::Bytes;
 use units::Revision;
 
 use crate::fences::KeyBlock;
+use crate::history::HistoryLookups;
 use crate::interval::Interval;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
@@ -97,7 +98,7 @@ impl Reader<'_> {
 
     fn exists_at(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
         match self.head(key)? {
-            Some(head) if head.at.main > at => self.existed_at(key, at),
+            Some(head) if head.at.main > at => Ok(self.find_in_history(key, at)?.is_some()),
             Some(head) => Ok(head.is_live()),
             None => Ok(false),
         }
@@ -166,7 +167,8 @@ impl Reader<'_> {
         side: Bounds<'_>,
         other_side: Bounds<'_>,
     ) -> Result<u64, Fault> {
-        if !block.all_live {
+        // The other side may have long keys, which are slow to scan even with a limit.
+        if !block.all_live || self.store.has_long_keys {
             return self.count_in_block(block, side);
         }
         let mut limit = PROBE_HEADS_MIN;
@@ -212,13 +214,21 @@ impl Reader<'_> {
     /// Counts the keys within the bounds that exist at a revision, by scanning them.
     fn count_by_scan_at(&self, bounds: Bounds<'_>, at: Revision) -> Result<u64, Fault> {
         let mut count = 0;
+        let mut superseded = HistoryLookups::new(at);
         let scan_mode = (Direction::Ascending, Projection::Records);
         scan(self.view, HEADS, bounds, scan_mode, &mut |key, value| {
             let head = KeyHead::read(value)?;
-            let exists = if head.at.main > at { self.existed_at(key, at)? } else { head.is_live() };
-            count += u64::from(exists);
+            if head.live.is_some_and(|fields| fields.create.min(head.at.main) <= at) {
+                count += 1;
+            } else if head.at.main > at {
+                superseded.push(key, 0);
+            }
+            if superseded.is_full() {
+                superseded.run(self.view, |_, _| count += 1)?;
+            }
             Ok(Step::Next)
         })?;
+        superseded.run(self.view, |_, _| count += 1)?;
         Ok(count)
     }
 

@@ -33,6 +33,10 @@ const PREFIX_BYTES: usize = if cfg!(test) { 2 } else { 32 << 10 };
 /// are read in several passes.
 const SORTED_BYTES_MAX: usize = if cfg!(test) { 200 } else { 16 << 20 };
 
+/// Replaces [`SORTED_BYTES_MAX`] in the first pass. Many scans need only a few keys, and a pass is
+/// much faster if it can discard most keys after one comparison.
+const FIRST_SORTED_BYTES_MAX: usize = if cfg!(test) { 190 } else { 256 << 10 };
+
 /// The memory of a sorted record in addition to its key and value.
 const SORTED_OVERHEAD_BYTES: usize = 64;
 
@@ -93,7 +97,13 @@ impl View for Unfolded<'_> {
                 return Ok(Step::Next);
             }
             visited_prefix = prefix.to_vec();
-            scan.emit_long_keys(prefix)
+            Ok(match scan.emit_long_keys(prefix)? {
+                Step::Next if direction == Direction::Ascending => {
+                    Step::Seek(folded_bound(prefix, u8::MAX))
+                }
+                Step::Next => Step::Seek(folded_bound(prefix, u8::MIN)),
+                step => step,
+            })
         })
     }
 }
@@ -169,6 +179,13 @@ impl UnfoldingScan<'_> {
         // The first suffix that did not fit in memory. It and all later ones are left for the next
         // pass.
         let mut first_deferred: Option<Vec<u8>> = None;
+        let bytes_max = if after.is_none() { FIRST_SORTED_BYTES_MAX } else { SORTED_BYTES_MAX };
+        let mut key = prefix.to_vec();
+        let mut is_wanted = |suffix: &[u8]| {
+            key.truncate(PREFIX_BYTES);
+            key.extend_from_slice(suffix);
+            self.is_wanted(&key)
+        };
         let last = folded_bound(prefix, u8::MAX);
         let bounds = (Bound::Excluded(prefix), Bound::Included(&last[..]));
         let scan_mode = (Direction::Ascending, Projection::Records);
@@ -179,12 +196,12 @@ impl UnfoldingScan<'_> {
                 && first_deferred
                     .as_ref()
                     .is_none_or(|first_deferred| is_before(self.direction, suffix, first_deferred))
-                && self.is_wanted(&[prefix, suffix].concat())
+                && is_wanted(suffix)
             {
                 bytes += size(suffix, value);
                 records.insert(suffix.to_vec(), value.to_vec());
             }
-            while bytes > SORTED_BYTES_MAX && records.len() > 1 {
+            while bytes > bytes_max && records.len() > 1 {
                 let furthest = if is_ascending { records.pop_last() } else { records.pop_first() };
                 let (suffix, value) =
                     furthest.expect("the loop condition ensures that `records` is not empty");

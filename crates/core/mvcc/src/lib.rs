@@ -57,6 +57,7 @@ mod folded;
 mod group;
 mod hash;
 mod heads;
+mod history;
 mod interval;
 mod overlay;
 mod read_ahead;

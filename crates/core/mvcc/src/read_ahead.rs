@@ -10,8 +10,10 @@ use core::ops::{Bound, ControlFlow};
 
 use backend::{Direction, Fault, Projection, Step};
 use bytes::Bytes;
+use units::Revision;
 
 use crate::arena::{Arena, DEDICATED_BYTES_MIN};
+use crate::history::HistoryLookups;
 use crate::reader::{Reader, ScannedRecord};
 use crate::revision::RevisionKey;
 use crate::tables::scan;
@@ -39,6 +41,8 @@ pub(crate) struct ReadAheadBuffer<'a> {
     records: Vec<BufferedRecord>,
     /// The versions that still need fetching, each with its index in `records`.
     unfetched: Vec<(RevisionKey, usize)>,
+    /// The keys whose version still has to be found, each with its index in `records`.
+    superseded: HistoryLookups,
     /// The number of records left in the current read-ahead window.
     window_remaining: usize,
     /// Half the size of the next window.
@@ -47,14 +51,16 @@ pub(crate) struct ReadAheadBuffer<'a> {
 }
 
 struct BufferedRecord {
-    at: RevisionKey,
+    /// `None` until the version of a superseded key is found, and if the key did not exist.
+    at: Option<RevisionKey>,
     record: Option<Bytes>,
 }
 
 impl<'a> ReadAheadBuffer<'a> {
-    /// Creates an empty buffer. The first read-ahead window is `ahead`, the number of records that
-    /// the visitor is expected to consume. The window doubles each time the visitor reads past it.
-    pub(crate) fn new(reader: Reader<'a>, ahead: usize) -> Self {
+    /// Creates an empty buffer for a scan at a revision. The first read-ahead window is `ahead`,
+    /// the number of records that the visitor is expected to consume. The window doubles each time
+    /// the visitor reads past it.
+    pub(crate) fn new(reader: Reader<'a>, at: Revision, ahead: usize) -> Self {
         let ahead = ahead.max(1);
         let base_window = ahead.min(BUFFER_KEYS_MAX);
         let records = Vec::new();
@@ -63,6 +69,7 @@ impl<'a> ReadAheadBuffer<'a> {
             reader,
             records,
             unfetched,
+            superseded: HistoryLookups::new(at),
             window_remaining: ahead,
             base_window,
             arena: Arena::new(),
@@ -84,18 +91,25 @@ impl<'a> ReadAheadBuffer<'a> {
     /// Buffers a record whose bytes are already available.
     pub(crate) fn push_loaded(&mut self, at: RevisionKey, record: &[u8]) {
         let record = Some(self.arena.keep(record));
-        self.records.push(BufferedRecord { at, record });
+        self.records.push(BufferedRecord { at: Some(at), record });
     }
 
     /// Buffers a record whose version still has to be fetched.
     pub(crate) fn push_unfetched(&mut self, at: RevisionKey) {
         self.unfetched.push((at, self.records.len()));
-        self.records.push(BufferedRecord { at, record: None });
+        self.records.push(BufferedRecord { at: Some(at), record: None });
+    }
+
+    /// Buffers a key whose head is newer than the scan's revision.
+    pub(crate) fn push_superseded(&mut self, key: &[u8]) {
+        self.superseded.push(key, self.records.len());
+        self.records.push(BufferedRecord { at: None, record: None });
     }
 
     /// Returns whether it is time to call [`flush`](Self::flush).
     pub(crate) fn is_full(&self) -> bool {
         self.records.len() >= self.window_remaining.clamp(1, BUFFER_KEYS_MAX)
+            || self.superseded.is_full()
     }
 
     /// Passes all buffered records to the visitor, until it breaks.
@@ -110,6 +124,7 @@ impl<'a> ReadAheadBuffer<'a> {
             self.base_window = self.window_remaining.min(BUFFER_KEYS_MAX);
         }
         for BufferedRecord { at, record: bytes } in self.records.drain(..) {
+            let Some(at) = at else { continue };
             let record = match bytes {
                 Some(bytes) => record(REVISIONS, bytes)?,
                 None => self.reader.version(at)?,
@@ -124,6 +139,10 @@ impl<'a> ReadAheadBuffer<'a> {
     /// Fetches the missing versions, up to [`BUFFER_BYTES_MAX`].
     fn fetch(&mut self) -> Result<(), Fault> {
         let mut unfetched = core::mem::take(&mut self.unfetched);
+        self.superseded.run(self.reader.view, |index, at| {
+            self.records[index].at = Some(at);
+            unfetched.push((at, index));
+        })?;
         unfetched.sort_unstable();
         let mut bytes = 0;
         for run in unfetched

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 use core::mem;
-use core::ops::{Bound, ControlFlow};
+use core::ops::ControlFlow;
 
 use backend::{Bounds, Direction, Fault, Projection, Step, View};
 use bytes::Bytes;
@@ -14,16 +14,14 @@ use units::{LeaseId, Revision};
 use crate::arena::Arena;
 use crate::folded::Unfolded;
 use crate::heads::Heads;
+use crate::history::HistoryLookups;
 use crate::interval::Interval;
 use crate::read_ahead::{ReadAheadBuffer, missing_version};
 use crate::record::{Meta, Record};
-use crate::revision::{REVISION_KEY_BYTES, RevisionKey};
+use crate::revision::RevisionKey;
 use crate::store::Store;
 use crate::tables::scan;
-use crate::tables::{
-    HEADS, HISTORY, InlineRecord, KeyHead, REVISIONS, StoredVersion, history_key, history_revision,
-    history_value, read_head, record,
-};
+use crate::tables::{HEADS, InlineRecord, KeyHead, REVISIONS, StoredVersion, read_head, record};
 
 /// Reads one state of the keyspace: that of a view, or the state in the middle of a command.
 #[derive(Clone, Copy)]
@@ -222,15 +220,13 @@ impl<'a> Reader<'a> {
         if walk.projection == Projection::Keys {
             return self.scan_keys(bounds, at, walk.order, visit);
         }
-        let mut read_ahead = ReadAheadBuffer::new(*self, walk.ahead);
+        let mut read_ahead = ReadAheadBuffer::new(*self, at, walk.ahead);
         let mut flow = ControlFlow::Continue(());
         let scan_mode = (walk.order, Projection::Records);
         scan(self.view, HEADS, bounds, scan_mode, &mut |key, value| {
             let (head, inline) = read_head(value)?;
             if head.at.main > at {
-                if let Some((position, false)) = self.find_in_history(key, at)? {
-                    read_ahead.push_unfetched(position);
-                }
+                read_ahead.push_superseded(key);
             } else if let Some(InlineRecord { record, meta, .. }) = inline {
                 // Pass the record on without copying it, unless earlier records are still buffered.
                 if read_ahead.is_empty() {
@@ -307,37 +303,20 @@ impl<'a> Reader<'a> {
 
     /// Reads the key at a revision that is older than its head.
     fn read_historical(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
-        match self.find_in_history(key, at)? {
-            Some((position, false)) => self.version(position).map(Some),
-            Some((_, true)) | None => Ok(None),
-        }
+        self.find_in_history(key, at)?.map(|position| self.version(position)).transpose()
     }
 
-    /// Returns whether the key existed at a revision that is older than its head.
-    pub(crate) fn existed_at(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
-        Ok(matches!(self.find_in_history(key, at)?, Some((_, false))))
-    }
-
-    /// Returns the key's newest superseded version at or below `at`, and whether it is a tombstone.
-    fn find_in_history(
+    /// Returns the position of the version that a key had at a revision that is older than its
+    /// head, or `None` if the key did not exist then.
+    pub(crate) fn find_in_history(
         &self,
         key: &[u8],
         at: Revision,
-    ) -> Result<Option<(RevisionKey, bool)>, Fault> {
-        let first = history_key(key, RevisionKey::last(at));
-        let mut last = first.clone();
-        let revision_offset = last.len() - REVISION_KEY_BYTES;
-        // Revisions are bit-inverted in `history` keys, so newer versions sort first. A suffix of
-        // 0xff bytes therefore sorts after the key's oldest version.
-        last[revision_offset..].fill(u8::MAX);
-        let bounds = (Bound::Included(&first[..]), Bound::Included(&last[..]));
+    ) -> Result<Option<RevisionKey>, Fault> {
+        let mut lookup = HistoryLookups::new(at);
+        lookup.push(key, 0);
         let mut found = None;
-        // A key's versions are sorted newest first, so the first match is the result.
-        let scan_mode = (Direction::Ascending, Projection::Records);
-        scan(self.view, HISTORY, bounds, scan_mode, &mut |key, value| {
-            found = Some((history_revision(key)?, history_value(true) == value));
-            Ok(Step::Stop)
-        })?;
+        lookup.run(self.view, |_, position| found = Some(position))?;
         Ok(found)
     }
 

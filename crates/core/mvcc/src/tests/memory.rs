@@ -140,7 +140,7 @@ fn small_records_share_pages_and_large_ones_do_not_use_them() {
     assert_eq!(Vec::from_iter(pages.map(<[Bytes]>::len)), [10, 163, 27]);
 }
 
-/// In tests, a key of three bytes is folded, and a scan sorts 200 bytes at a time.
+/// In tests, a key of three bytes is folded, and a scan sorts at most 200 bytes at a time.
 #[test]
 fn folded_keys_with_one_prefix_are_sorted_in_several_passes_if_they_are_large() {
     for (value_bytes, passes) in [(0, 1), (100, 2)] {
@@ -149,7 +149,7 @@ fn folded_keys_with_one_prefix_are_sorted_in_several_passes_if_they_are_large() 
         let (counting, key_view) = CountingView::wrap(&world);
         world.key_view = key_view;
         assert_eq!(world.scan(&Interval::all(), 2, Direction::Ascending).len(), 2);
-        // The scan passes both keys once, and each pass reads them again.
-        assert_eq!(counting.take_counts().0, 2 + 2 * passes, "values of {value_bytes} bytes");
+        // The scan finds one key, and then each pass reads both.
+        assert_eq!(counting.take_counts().0, 1 + 2 * passes, "values of {value_bytes} bytes");
     }
 }
