@@ -42,6 +42,9 @@ impl PackageSet {
     pub(crate) const TOOLS: Self =
         Self { packages: "etcdd-integration etcdd-load etcdd-nemesis etcdd-powercut", flags: "" };
 
+    /// The default Raft log, for the power cuts that must detect a planted bug.
+    pub(crate) const PLANTED_WAL: Self =
+        Self { packages: "etcdd-raftlog-wal", flags: "--features=planted" };
     /// The simulator. Planted bugs are inactive unless a run enables one, so a single build serves
     /// all long simulations.
     pub(crate) const SIMULATOR: Self =

@@ -172,6 +172,7 @@ pub(crate) const SUITES: &[Suite] = &[
         tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 postgresql",
         steps: &[
             crates(PackageSet::DEFAULT, Some("disk_faults")),
+            crates(PackageSet::PLANTED_WAL, Some("disk_faults")),
             integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
             Driver("nemesis", || nemesis(Release, "9,108,237,282,374")),
             Driver("nemesis during catch-ups", || {

@@ -10,7 +10,11 @@ use super::{
 
 const SECTIONS: [&str; 3] = ["build-dependencies", "dependencies", "dev-dependencies"];
 /// The only manifests that may enable the `planted` feature, which compiles in deliberate bugs.
-const MAY_PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/testing/sim/Cargo.toml"];
+const MAY_PLANT_BUGS: [&str; 3] = [
+    "crates/raftlog/wal/Cargo.toml",
+    "crates/server/api/Cargo.toml",
+    "crates/testing/sim/Cargo.toml",
+];
 /// Keys that each package inherits from the workspace.
 const INHERITED: [&str; 5] = ["edition", "license", "publish", "rust-version", "version"];
 
@@ -83,7 +87,7 @@ fn check_member(member: &TextFile) -> Vec<Violation> {
     let plants = ["\"planted\"", "/planted\""].iter().any(|how| member.text.contains(how));
     if plants && !MAY_PLANT_BUGS.contains(&member.path.as_str()) {
         let message =
-            format!("only {} may turn on the feature `planted`", MAY_PLANT_BUGS.join(" and "));
+            format!("only {} may turn on the feature `planted`", MAY_PLANT_BUGS.join(", "));
         violations.push(violation(message));
     }
     for dependencies in dependency_tables(&manifest) {

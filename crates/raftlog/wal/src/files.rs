@@ -125,6 +125,12 @@ pub trait File: Send + Sync {
     /// Returns any I/O error, for example if the disk is full.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
+    /// Returns whether it pays to fill the allocated space with zeros ahead of time, so that later
+    /// syncs need not change the file's metadata.
+    fn gains_from_zeros(&self) -> bool {
+        true
+    }
+
     /// Makes the file's content and length durable.
     ///
     /// # Errors

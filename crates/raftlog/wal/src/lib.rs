@@ -3,7 +3,7 @@
 //! ```text
 //!   append ──► pending group ──► sync ──► one write, one fdatasync ──► <sequence>-<index>.wal
 //!                                                                           │ full
-//!                                   next segment, preallocated ──► rename, fsync of the directory
+//!                                   next segment, full of zeros ─► rename, fsync of the directory
 //!   trim ──► snapshot record, then removal of the segments that lie wholly before it
 //!   install ──► a new segment that starts with the snapshot record; removal of all earlier ones
 //! ```
@@ -65,6 +65,7 @@ mod contents;
 mod directory;
 pub mod files;
 mod leftovers;
+mod next_segment;
 mod open;
 mod reader;
 mod rebuild;

@@ -65,6 +65,11 @@ impl RecordEncoder {
         &self.bytes
     }
 
+    /// Appends zeros, which end the records of a segment. No record may follow.
+    pub(crate) fn pad(&mut self, zeros: usize) {
+        self.bytes.resize(self.bytes.len() + zeros, 0);
+    }
+
     /// Clears the buffers and keeps their memory, up to a limit.
     pub(crate) fn clear(&mut self) {
         /// The maximum capacity that a buffer retains between writes. Writes are rarely larger.

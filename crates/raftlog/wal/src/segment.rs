@@ -13,6 +13,14 @@ use crate::files::File;
 /// The number of bytes read at a time when a whole segment is read.
 const READ_CHUNK_BYTES: usize = 256 << 10;
 
+/// The size of a page in the kernel's cache, and of a block on common file systems.
+pub(crate) const PAGE_BYTES: u64 = 4 << 10;
+
+/// The buffer for zero-filling, which limits the size of each write. The kernel caches a longer
+/// write as one large page, and each later fsync would then have to process all blocks of that
+/// page, even if only a few bytes changed.
+static ZEROS: [u8; 16 << 10] = [0; _];
+
 /// A segment's file name, which consists of a sequence number and an entry index. All entries in
 /// earlier segments are below that index, unless a later segment has overwritten them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,13 +56,17 @@ pub(crate) struct Segment {
     /// The preallocated length of the file, or 0 if the disk had too little space. Some file
     /// systems only extend the file and reserve nothing. Writes beyond this length extend the file.
     pub(crate) allocated_bytes: u64,
+    /// The length up to which the file was filled with zeros before it got its first record.
+    pub(crate) zeroed_bytes: u64,
+    /// See [`File::gains_from_zeros`].
+    gains_from_zeros: bool,
     path: PathBuf,
     file: Box<dyn File>,
 }
 
 impl Segment {
     pub(crate) fn new(name: SegmentName, path: PathBuf, file: Box<dyn File>) -> Self {
-        Self { name, allocated_bytes: 0, path, file }
+        Self { name, allocated_bytes: 0, zeroed_bytes: 0, gains_from_zeros: false, path, file }
     }
 
     /// Sets the name and the path that the file is about to be renamed to.
@@ -119,6 +131,29 @@ impl Segment {
             .map_err(|error| io_fault("writing to", &self.path, &error))
     }
 
+    /// Returns the length up to which the file is worth filling with zeros.
+    pub(crate) fn zeroable_bytes(&self) -> u64 {
+        if self.gains_from_zeros { self.allocated_bytes } else { 0 }
+    }
+
+    /// Writes about `bytes` zeros from `offset`, but none after [`Self::zeroable_bytes`]. Returns
+    /// the offset after them.
+    pub(crate) fn write_zeros(
+        &self,
+        offset: u64,
+        bytes: u64,
+        wait: Wait<'_>,
+    ) -> Result<u64, Fault> {
+        let end = (offset + bytes).next_multiple_of(PAGE_BYTES).min(self.zeroable_bytes());
+        let mut at = offset;
+        while at < end {
+            let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(end);
+            self.write(&ZEROS[..usize::try_from(next - at).expect("fits in ZEROS")], at, wait)?;
+            at = next;
+        }
+        Ok(at)
+    }
+
     /// Writes and syncs the bytes at the beginning of the file. Returns `false` if the disk is
     /// full.
     pub(crate) fn try_write_and_sync(&self, bytes: &[u8]) -> Result<bool, Fault> {
@@ -137,7 +172,10 @@ impl Segment {
     pub(crate) fn allocate(&mut self, len: u64) -> Result<(), Fault> {
         let length = self.length()?;
         match self.file.allocate(len) {
-            Ok(()) => self.allocated_bytes = len.max(length),
+            Ok(()) => {
+                self.allocated_bytes = len.max(length);
+                self.gains_from_zeros = self.file.gains_from_zeros();
+            }
             // Release any space that the failed call reserved, because other files need it more.
             Err(error) if is_out_of_space(&error) => self.set_length(length)?,
             Err(error) => return Err(io_fault("allocating", &self.path, &error)),

@@ -3,8 +3,6 @@
 use std::mem;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 use std::time::Instant;
 
@@ -17,11 +15,12 @@ use units::{Entry, HardState, Index, Position, injected_bug};
 use crate::contents::{EntryLocation, LogContents, SharedContents};
 use crate::directory::{NO_WAIT, Wait, WalDirectory};
 use crate::files::Files;
+use crate::next_segment::{NextSegment, TEMP_SEGMENT_NAME, create_temp_segment};
 use crate::open;
 use crate::reader::WalReader;
 use crate::record::RecordEncoder;
 use crate::replay::WalReplay;
-use crate::segment::{Segment, SegmentName};
+use crate::segment::{PAGE_BYTES, Segment, SegmentName};
 
 /// The preallocated size of a segment. A group that would nearly fill a segment goes to a new one,
 /// so only a very large group exceeds this size. An existing segment that is longer, such as one of
@@ -41,24 +40,14 @@ const RESERVE_DIVISOR: u64 = 32;
 /// immediately, so that memory stays bounded.
 const GROUP_BYTES_MAX: usize = 16 << 20;
 
-/// The number of zeros written after a small group, if that range of the segment is preallocated
-/// but was never written. The first write to a preallocated range changes the file's metadata, so
-/// the fsync has to wait for a commit of the file system's journal. Zero-filling ahead means that
-/// only one fsync in many has this cost.
+/// The number of zeros written after a small group, if that range of the segment was never written,
+/// as in a log's first segment. Only one sync in many then has to wait for the file system's
+/// journal; see `next_segment.rs`.
 const ZERO_FILL_BYTES: u64 = 128 << 10;
-
-/// The buffer for zero-filling, which limits the size of each write. The kernel caches a longer
-/// write as one large page, and each later fsync would then have to process all blocks of that
-/// page, even if only a few bytes changed.
-static ZEROS: [u8; 16 << 10] = [0; _];
 
 /// The size limit for groups that are followed by zero-filling. For larger groups, writing each
 /// byte twice costs more than the file system's journal commit.
 const SMALL_GROUP_BYTES: usize = 8 << 10;
-
-/// The temporary file name of the next segment while it is being preallocated. etcd uses the same
-/// name, and both etcd and etcdd ignore this file when they open a log.
-const TEMP_SEGMENT_NAME: &str = "0.tmp";
 
 /// A Raft log in etcd's WAL format, in a directory of its own.
 ///
@@ -94,20 +83,6 @@ pub struct Wal {
     /// The size and duration of the last write, until [`RaftLog::last_write`] returns them.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
-}
-
-/// The next segment, which a background task preallocates.
-struct NextSegment {
-    receiver: Receiver<Segment>,
-    /// Set once the task has succeeded.
-    is_allocated: Arc<AtomicBool>,
-}
-
-impl NextSegment {
-    /// Waits for the task. Returns `None` if it has failed.
-    fn wait(self) -> Option<Segment> {
-        self.receiver.recv().ok()
-    }
 }
 
 impl Wal {
@@ -296,6 +271,7 @@ impl Wal {
         let first = self.contents.lock().first_unwritten();
         let next = self.next_segment_if_due(SegmentName { sequence, first })?;
         let has_rotated = next.is_some();
+        let begin = if has_rotated { 0 } else { self.end };
         self.write_group(marker, next)?;
         // Switch the readers from the group's entries in memory to their locations on disk.
         let mut contents = self.contents.lock();
@@ -306,8 +282,10 @@ impl Wal {
         drop(contents);
         self.group.clear();
         self.group_bytes = 0;
-        if self.end >= self.full_length() / 2 && self.next_segment.is_none() {
-            self.preallocate_in_background();
+        if let Some(next_segment) = &mut self.next_segment {
+            next_segment.record_group(self.end - begin);
+        } else if self.end >= self.full_length() / 2 {
+            self.next_segment = Some(NextSegment::start(&self.directory, self.segment_bytes));
         }
         Ok(())
     }
@@ -343,7 +321,10 @@ impl Wal {
         let next_name = new_segment.as_ref().map(|segment| segment.name);
         let (segment, begin, filled_end) = match new_segment {
             None => (Arc::clone(&self.segment), self.end, self.filled_end),
-            Some(segment) => (Arc::new(segment), 0, 0),
+            Some(segment) => {
+                let zeroed_bytes = segment.zeroed_bytes;
+                (Arc::new(segment), 0, zeroed_bytes)
+            }
         };
         self.encoder.clear();
         if next_name.is_some() {
@@ -368,10 +349,19 @@ impl Wal {
         let end = begin + length as u64;
         let started = Instant::now();
         let wait: Wait<'_> = &*self.space_waiter;
+        // Zeros that were written long ago may have left the kernel's cache. It would read their
+        // page from the disk first, unless the write covers all of it.
+        let page_end = end.next_multiple_of(PAGE_BYTES);
+        if page_end > begin.next_multiple_of(PAGE_BYTES) && page_end <= filled_end {
+            self.encoder.pad(usize::try_from(page_end - end).expect("less than a page"));
+        }
         segment.write(self.encoder.bytes(), begin, wait)?;
         let is_small_and_new = end > filled_end && length < SMALL_GROUP_BYTES;
-        let filled_end =
-            if is_small_and_new { zero_fill(&segment, end, wait)? } else { filled_end.max(end) };
+        let filled_end = if is_small_and_new {
+            segment.write_zeros(end, ZERO_FILL_BYTES, wait)?
+        } else {
+            filled_end.max(end)
+        };
         let writing = started.elapsed();
         if !injected_bug!(SkippedSync) {
             segment.sync()?;
@@ -396,33 +386,6 @@ impl Wal {
         self.filled_end = filled_end;
         self.is_hard_state_dirty = false;
         Ok(())
-    }
-
-    /// Preallocates the next segment in the background, so that no sync has to wait for the
-    /// allocation.
-    fn preallocate_in_background(&mut self) {
-        debug_assert!(
-            self.next_segment.is_none(),
-            "the next segment is already being preallocated"
-        );
-        let (sender, receiver) = sync_channel(1);
-        let is_allocated = Arc::new(AtomicBool::new(false));
-        let next_segment = NextSegment { receiver, is_allocated: Arc::clone(&is_allocated) };
-        let directory = self.directory.clone();
-        let bytes = self.segment_bytes;
-        self.directory.files().run_in_background(Box::new(move || {
-            // If this fails, or if the disk lacks space for a whole segment, the writer retries
-            // when it needs the segment, and reports any error then. If the writer was dropped, the
-            // segment is not needed.
-            match create_temp_segment(&directory, bytes, NO_WAIT) {
-                Ok(segment) if segment.allocated_bytes == bytes => {
-                    is_allocated.store(true, Ordering::Relaxed);
-                    drop(sender.send(segment));
-                }
-                _ => drop(directory.remove(TEMP_SEGMENT_NAME)),
-            }
-        }));
-        self.next_segment = Some(next_segment);
     }
 
     /// Waits for the segment that is being preallocated, and returns it. Creates the segment on
@@ -461,33 +424,6 @@ impl Wal {
         // the truncated file back. So after a fault, the files stay open until the process exits.
         removed.and_then(|()| self.directory.sync()).inspect_err(|_| mem::forget(trimmed))
     }
-}
-
-/// Writes zeros starting at `at`, within the preallocated range. Returns the offset after them.
-fn zero_fill(segment: &Segment, mut at: u64, wait: Wait<'_>) -> Result<u64, Fault> {
-    let end = segment.allocated_bytes.min(at + ZERO_FILL_BYTES);
-    while at < end {
-        let next = (at + 1).next_multiple_of(ZEROS.len() as u64).min(segment.allocated_bytes);
-        segment.write(&ZEROS[..usize::try_from(next - at).expect("fits in ZEROS")], at, wait)?;
-        at = next;
-    }
-    Ok(at)
-}
-
-/// Creates and preallocates an empty segment under a temporary name. If the file is never renamed,
-/// the next `open` removes it.
-fn create_temp_segment(
-    directory: &WalDirectory,
-    bytes: u64,
-    wait: Wait<'_>,
-) -> Result<Segment, Fault> {
-    let file = directory.create(TEMP_SEGMENT_NAME, wait)?;
-    let mut segment =
-        Segment::new(SegmentName::FIRST, directory.path().join(TEMP_SEGMENT_NAME), file);
-    segment.lock()?;
-    segment.allocate(bytes)?;
-    segment.sync()?;
-    Ok(segment)
 }
 
 impl RaftLog for Wal {
@@ -583,10 +519,7 @@ impl RaftLog for Wal {
     }
 
     fn preallocated_bytes(&self) -> Option<u64> {
-        let has_next = self
-            .next_segment
-            .as_ref()
-            .is_some_and(|next| next.is_allocated.load(Ordering::Relaxed));
+        let has_next = self.next_segment.as_ref().is_some_and(NextSegment::is_allocated);
         let current = self.segment.allocated_bytes.saturating_sub(self.end);
         // A group is never split, so the space of the two segments does not add up.
         let largest = if has_next { current.max(self.segment_bytes) } else { current };

@@ -119,6 +119,21 @@ fn try_allocate(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<boo
     Ok(false)
 }
 
+/// The `statfs` types of the file systems on which overwriting a block is no cheaper than its first
+/// write: btrfs, ZFS, bcachefs, F2FS and NILFS write a copy, and tmpfs has no disk.
+const NO_OVERWRITE_TYPES: [u32; 6] =
+    [0x9123_683e, 0x2fc1_2fc1, 0xca45_1a4e, 0xf2f5_2010, 0x3434, 0x0102_1994];
+
+/// With less free space than this, no zeros are written. Not every file system reserves the space
+/// that it allocates, and entries need the rest more.
+const ZEROING_FREE_BYTES_MIN: i128 = 64 << 20;
+
+/// Returns whether zeros pay off on a file system of this `statfs` type.
+fn rewards_zeros(file_system: i128, free_bytes: i128) -> bool {
+    let overwrites = !NO_OVERWRITE_TYPES.map(i128::from).contains(&(file_system & 0xffff_ffff));
+    overwrites && free_bytes >= ZEROING_FREE_BYTES_MIN
+}
+
 impl File for OsFile {
     /// Takes the same kind of lock as etcd, so that etcd and etcdd cannot open one log at the same
     /// time.
@@ -170,6 +185,16 @@ impl File for OsFile {
             return Ok(());
         }
         self.set_length(len)
+    }
+
+    fn gains_from_zeros(&self) -> bool {
+        // The types of these fields differ between architectures.
+        self.syncs == FsyncMode::Real
+            && nix::sys::statfs::fstatfs(&*self.file).is_ok_and(|disk| {
+                let free_bytes =
+                    i128::from(disk.blocks_available()) * i128::from(disk.block_size());
+                rewards_zeros(disk.filesystem_type().0.into(), free_bytes)
+            })
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use nix::errno::Errno;
 
-use super::{ALLOCATE_ATTEMPTS_MAX, Files, FsyncMode, OsFiles, try_allocate};
+use super::{ALLOCATE_ATTEMPTS_MAX, Files, FsyncMode, OsFiles, rewards_zeros, try_allocate};
 
 /// Runs an allocation whose system calls return `results` in a cycle. Returns its result and the
 /// number of calls.
@@ -71,4 +71,15 @@ fn only_a_removed_file_without_another_link_is_truncated_when_it_is_dropped() ->
     });
     assert_eq!(linked?.metadata()?.len(), BYTES);
     Ok(())
+}
+
+#[test]
+fn no_zeros_are_written_on_a_copy_on_write_or_nearly_full_file_system() {
+    use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC};
+
+    assert!(rewards_zeros(EXT4_SUPER_MAGIC.0.into(), 1 << 30));
+    assert!(!rewards_zeros(EXT4_SUPER_MAGIC.0.into(), 32 << 20));
+    assert!(!rewards_zeros(BTRFS_SUPER_MAGIC.0.into(), 1 << 30));
+    // On a 32-bit machine, this type is negative.
+    assert!(!rewards_zeros(0x9123_683e_u32.cast_signed().into(), 1 << 30));
 }
