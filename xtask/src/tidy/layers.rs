@@ -24,6 +24,7 @@ const fn layer(
 }
 
 const UNITS: &str = "crates/core/units";
+const TICKS: &str = "crates/server/ticks";
 const HARNESS: &str = "crates/testing/harness";
 const POWERCUT: &str = "crates/testing/powercut";
 /// The crates that every crate's tests may use.
@@ -39,7 +40,8 @@ const LAYERS: &[Layer] = &[
     layer("crates/release", &[], &[]),
     layer("crates/core/recovery", &[UNITS], &[]),
     layer("crates/core/scheduler", &[UNITS], &[]),
-    layer("crates/server/budget", &[], &[]),
+    layer(TICKS, &[], &[]),
+    layer("crates/server/budget", &[TICKS], &[]),
     layer("crates/etcd/proto", &[], &[]),
     layer("crates/etcd/go", &[], &[]),
     layer("crates/etcd/bolt", &[], &[]),
@@ -220,6 +222,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/transport/grpc",
         &[
+            TICKS,
             UNITS,
             "crates/transport/links",
             "crates/etcd/tls",
@@ -246,7 +249,7 @@ const LAYERS: &[Layer] = &[
     layer("crates/server/identity", &["crates/etcd/go", "crates/etcd/tls"], &[]),
     layer(
         "crates/server/listen",
-        &["crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/budget"],
+        &[TICKS, "crates/etcd/go", "crates/etcd/tls", "crates/etcd/urls", "crates/server/budget"],
         &[],
     ),
     layer(
@@ -314,6 +317,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/server/host",
         &[
+            TICKS,
             UNITS,
             "crates/backend/contract",
             "crates/consensus/contract",
@@ -587,6 +591,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "crates/server/member",
         &[
+            TICKS,
             UNITS,
             "crates/api/concurrency",
             "crates/api/console",

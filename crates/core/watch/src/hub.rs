@@ -196,6 +196,18 @@ impl Hub {
         }
     }
 
+    /// Handles an [`Event::Dequeued`] for each of these costs, but only if no watcher of the stream
+    /// waits for the room. They then cause neither an effect nor a catch-up step. Returns whether
+    /// they were handled.
+    pub fn try_dequeue(&mut self, stream: StreamId, costs: &[usize]) -> bool {
+        let may_wait = self.streams.get(&stream).is_some_and(|stream| stream.not_live > 0);
+        if may_wait && !injected_bug!(DequeueWakesNobody) {
+            return false;
+        }
+        costs.iter().for_each(|cost| self.handle_dequeued(stream, *cost));
+        true
+    }
+
     /// Returns the next effect to execute.
     pub fn poll(&mut self) -> Option<Effect> {
         self.effects.pop_front()

@@ -24,7 +24,7 @@ use state::{
 };
 use units::{Entry, Index, LeaseId, NodeId, Position, Term, Time, injected_bug};
 use upkeep::{RepairMark, TaskError, TaskOutput};
-use watch::Hub;
+use watch::{Hub, StreamId};
 
 use crate::context::{Effect, MachineContext};
 use crate::request::{MachineRequest, MachineResponse};
@@ -144,6 +144,13 @@ impl<S> EtcdMachine<S> {
             return None;
         };
         Some(ttl_s)
+    }
+
+    /// Records without any I/O that responses of these costs have left a stream's queue. Returns
+    /// `false` and records nothing if a watcher may be waiting for that room. The caller must then
+    /// send [`watch::Event::Dequeued`] as a request.
+    pub fn try_record_dequeued(&mut self, stream: StreamId, costs: &[usize]) -> bool {
+        self.watch_hub.try_dequeue(stream, costs)
     }
 }
 

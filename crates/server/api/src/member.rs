@@ -123,13 +123,13 @@ impl Api {
     }
 
     /// Enables client failover: while this member is unhealthy, it diverts clients to other
-    /// members. Must be called within a Tokio runtime.
+    /// members. The health probes run on `runtime`.
     #[must_use]
-    pub fn with_diversion(mut self) -> Self {
+    pub fn with_diversion(mut self, runtime: &tokio::runtime::Handle) -> Self {
         let ApiContext { handle, diversion, .. } = self.http.shared.clone();
         let mut task = JoinSet::new();
         let metrics_source = Arc::clone(&diversion);
-        task.spawn(async move {
+        let probes = async move {
             let own_id = handle.identity().node.0;
             // An operator drains a member to move its clients away before stopping it. The drained
             // members are listed in the registry.
@@ -142,7 +142,8 @@ impl Api {
                 health => diversion.set_health(health),
             };
             handle.run_health_probes(report).await;
-        });
+        };
+        task.spawn_on(probes, runtime);
         self.http.shared.health_probe = Some(Arc::new(task));
         self.with_metrics(move |page| metrics_source.add_metrics(page))
     }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::sleep;
 
 use crate::memory::{Grant, Memory, SMALL_BYTES_MAX};
 use crate::purpose::{Exhausted, Purpose};
@@ -279,7 +278,7 @@ impl Reclaimer {
     /// Checks the connections periodically. Never returns.
     pub async fn run(&self) {
         loop {
-            sleep(CHECK_INTERVAL).await;
+            ticks::wait(CHECK_INTERVAL).await;
             self.check_connections();
         }
     }

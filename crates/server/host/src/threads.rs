@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
 use machine_etcd::run_upkeep;
-use pipeline::{LogWork, run_applier, run_log_writer, run_orderer};
+use pipeline::{LogWork, OrderWork, run_applier, run_log_writer, run_orderer};
 
 pub(crate) use self::effects::{EffectExecutor, JournalSubsystem, OwnProposal};
 pub(crate) use self::snapshot_sender::SnapshotSender;
@@ -71,12 +71,9 @@ impl MemberThreads {
                 effects.engine_sync.run(effects.config.sync_every)
             }),
             space: spawn(effects, "space", |effects| {
-                space::run(
-                    space,
-                    &effects.stores,
-                    &effects.queues,
-                    &effects.shutdown.space_sleeper,
-                );
+                // Without a limit for the queue, this fails only if the member has stopped.
+                let notify = |event| _ = effects.run_or_queue(OrderWork::Event(event), usize::MAX);
+                space::run(space, &effects.stores, &effects.shutdown.space_sleeper, notify);
                 Ok(())
             }),
         }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use budget::Holder;
 use futures_util::future::{AbortHandle, AbortRegistration};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::requests::ConnectionLoad;
 
@@ -128,7 +128,7 @@ impl ConnectionSlots {
     /// Reassigns the slots periodically. Never returns.
     pub(crate) async fn run(self) {
         loop {
-            sleep(REASSIGN_INTERVAL).await;
+            ticks::wait(REASSIGN_INTERVAL).await;
             self.0.lock().reassign(Instant::now());
         }
     }

@@ -23,7 +23,6 @@ use std::{io, thread};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
-use tokio::time;
 
 /// The interval of a no-op timer that runs on each thread. It keeps request deadlines, which are
 /// several seconds away, from becoming the runtime's earliest timer. Otherwise, setting each
@@ -170,11 +169,10 @@ impl ConnectionThread {
 
 /// Keeps the runtime running, with a periodic tick, until the sender of `stopped` is dropped.
 async fn run_until_stopped(mut stopped: oneshot::Receiver<Infallible>) {
-    let mut ticks = time::interval(TICK);
     loop {
         tokio::select! {
             _ = &mut stopped => return,
-            _ = ticks.tick() => {}
+            () = ticks::wait(TICK) => {}
         }
     }
 }

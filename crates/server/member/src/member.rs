@@ -95,7 +95,7 @@ impl Member {
                 return Err(exit);
             }
         };
-        let time_sampler = TimeSampler::start(&running.handle, &ctx);
+        let time_sampler = TimeSampler::start(&running.handle, &ctx, &running.peer_runtime);
         let api = running.api.as_ref().expect("the member has started");
         if let Some(password) = root_password {
             Box::pin(root_password::enable_auth(&running.handle, api, &password)).await;

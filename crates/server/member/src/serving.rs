@@ -27,6 +27,7 @@ use listen::{
 use port::ServedRequests;
 use services::{Connection, ConnectionBudget};
 use tls::Acceptor;
+use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::info;
@@ -125,7 +126,7 @@ impl MemberServers {
     /// Creates the API of a running member, and starts serving the peer URLs and the metrics URLs.
     pub(crate) fn start_api_and_serve_peers(
         &mut self,
-        (handle, autopilot_tasks): (&MemberHandle, &AutopilotTasks),
+        (handle, autopilot_tasks, peer_runtime): (&MemberHandle, &AutopilotTasks, &Runtime),
         (peers, mut peer_services, workers): (BoundSockets, PeerServices, ConnectionThreads),
         ctx: &MemberContext,
     ) -> Result<Api, Error> {
@@ -133,7 +134,7 @@ impl MemberServers {
         let status = self.status.as_ref().expect("the servers are running");
         let channels = (self.clients[0].0.stop_signal.subscribe(), status.subscribe());
         let (api, port) = member_api::build_api(
-            (handle, autopilot_tasks),
+            (handle, autopilot_tasks, peer_runtime),
             ctx,
             logins,
             &self.diagnostics,

@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use recovery::Timeline;
 use recovery::times::{TOLERANCE_S, TimeMap, TimeSample};
+use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep_until, timeout_at};
 use tracing::warn;
@@ -36,9 +37,9 @@ struct TimeRecorder {
 }
 
 impl TimeSampler {
-    /// Loads the saved map, and starts sampling. The member must have just caught up with its
-    /// cluster.
-    pub(crate) fn start(handle: &MemberHandle, ctx: &MemberContext) -> Self {
+    /// Loads the saved map, and starts sampling on `runtime`. The member must have just caught up
+    /// with its cluster.
+    pub(crate) fn start(handle: &MemberHandle, ctx: &MemberContext, runtime: &Runtime) -> Self {
         let stores = &ctx.chosen.stores;
         let is_durable = stores.engine.is_durable() || stores.log.is_durable();
         let file = is_durable.then(|| TimesFile::at(&ctx.config.storage.data_dir));
@@ -56,7 +57,7 @@ impl TimeSampler {
         });
         recorder.record(recorder.sample(Timestamp::now().as_second()));
         let mut task = JoinSet::new();
-        task.spawn(Arc::clone(&recorder).run());
+        task.spawn_on(Arc::clone(&recorder).run(), runtime);
         Self { recorder, task }
     }
 

@@ -58,13 +58,14 @@ impl MonitorTask {
                     request => requests.push(self.send(request)),
                 }
             }
+            let next_poll = ticks::next_after(observed_at, monitor.poll_interval());
             event = if is_saved {
                 tokio::select! {
                     Some(Some(result)) = requests.next() => result,
                     peers = self.removal_claims.next() => Event::RemovalClaimed(peers),
                     report = self.pilot.next_announcement() => Event::Announced(report),
                     Ok(()) = changes.changed() => self.observe(),
-                    () = sleep_until(observed_at + monitor.poll_interval()) => self.observe(),
+                    () = sleep_until(next_poll) => self.observe(),
                 }
             } else {
                 Event::SaveFailed

@@ -39,7 +39,6 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::SharedStores;
-use crate::queues::WorkQueues;
 use gauge::{ReserveAction, SpaceLevel};
 
 pub use disk::{DataDisk, DiskSpace, MeasureSpace};
@@ -211,11 +210,13 @@ impl FreeSpace {
     /// measures the disks again. The last check may be too old, because a snapshot can write more
     /// than the safety margin between two checks.
     pub(crate) fn spare_bytes(&self) -> u64 {
-        let spare = |disk: &mut WatchedDisk| {
-            disk.measure();
-            disk.space.free.saturating_sub(disk.limits.low)
-        };
-        self.disks.lock().iter_mut().map(spare).min().unwrap_or(u64::MAX)
+        self.disks.lock().iter_mut().for_each(WatchedDisk::measure);
+        self.last_spare_bytes()
+    }
+
+    fn last_spare_bytes(&self) -> u64 {
+        let spare = |disk: &WatchedDisk| disk.space.free.saturating_sub(disk.limits.low);
+        self.disks.lock().iter().map(spare).min().unwrap_or(u64::MAX)
     }
 
     /// Returns how many bytes a received image may take. The margin and the reserve count as free:
@@ -378,18 +379,18 @@ impl WatchedDisk {
 pub(crate) fn run(
     mut monitor: SpaceMonitor,
     stores: &SharedStores,
-    queues: &WorkQueues,
     sleeper: &Sleeper,
+    notify_node: impl Fn(Event),
 ) {
     loop {
         let has_changed = monitor.check(stores.stats());
-        queues.post(Event::LogRoom { bytes: monitor.log_room_bytes() });
+        notify_node(Event::LogRoom { bytes: monitor.log_room_bytes() });
         if has_changed {
-            queues.post(Event::Intake(monitor.free_space.intake()));
+            notify_node(Event::Intake(monitor.free_space.intake()));
         }
-        queues.post(Event::FreeSpace {
+        notify_node(Event::FreeSpace {
             bytes: monitor.log_budget_bytes(),
-            spare_bytes: monitor.free_space.spare_bytes(),
+            spare_bytes: monitor.free_space.last_spare_bytes(),
         });
         if !sleeper.wait(CHECK_INTERVAL) {
             return monitor.free_space.stop_waiting();

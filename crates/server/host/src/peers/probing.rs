@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::PeerNetwork;
 use crate::monitoring::Metrics;
@@ -38,6 +37,6 @@ pub(crate) async fn run(peers: &Arc<PeerNetwork>, metrics: &Arc<Metrics>) {
             });
         }
         while requests.join_next().await.is_some() {}
-        sleep(PROBE_INTERVAL).await;
+        ticks::wait(PROBE_INTERVAL).await;
     }
 }

@@ -103,7 +103,7 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
                 (ServingHealth::LowOnSpace, Intake::Closed) => ServingHealth::OutOfSpace,
                 _ => disk_health,
             });
-            sleep_until(started + election_timeout / 2).await;
+            sleep_until(ticks::next_after(started, election_timeout / 2)).await;
         }
     }
 

@@ -14,12 +14,13 @@ use crate::error::Error;
 use crate::monitoring::Metrics;
 use crate::queues::WorkQueues;
 use crate::queues::streams::{QueuedResponse, gauge_value};
+use crate::shutdown::{Shutdown, catch_panic};
 
 /// A watch request is rejected if the state machine's queue already holds this many items.
 const QUEUE_LEN_MAX: usize = 16_384;
 
 /// The stream tells the hub which responses the client has dequeued, for flow control. Each report
-/// wakes the hub's thread, so reports are batched until there are this many responses, or
+/// may wake the hub's thread, so reports are batched until there are this many responses, or
 /// `UNREPORTED_BYTES_MAX` bytes. Both limits are below a stream's smallest flow control window, so
 /// the hub never stalls on an incomplete batch.
 const UNREPORTED_RESPONSES_MAX: usize = 8;
@@ -30,6 +31,7 @@ const UNREPORTED_BYTES_MAX: usize = 24 << 10;
 pub struct WatchStream {
     queues: Arc<WorkQueues>,
     metrics: Arc<Metrics>,
+    shutdown: Arc<Shutdown>,
     id: StreamId,
     responses: mpsc::UnboundedReceiver<QueuedResponse>,
     /// The memory charged for the response that the caller is sending.
@@ -55,6 +57,7 @@ impl WatchStream {
         let stream = Self {
             queues,
             metrics,
+            shutdown: Arc::clone(&requests.shutdown),
             id,
             responses,
             sending_grant: None,
@@ -141,12 +144,32 @@ impl WatchStream {
         {
             return;
         }
+        if self.try_report_inline() {
+            return self.unreported_costs.clear();
+        }
         let dequeued = |cost| MachineRequest::Watch(Event::Dequeued { stream: self.id, cost });
         let mut work =
             self.unreported_costs.drain(..).map(dequeued).map(StateWork::Request).collect();
         // Bypass the queue limit. If these reports were rejected, the hub would count the responses
         // as unread forever.
         self.queues.applier.push_all(&mut work);
+    }
+
+    /// Reports the dequeued responses on this thread if the hub is idle, which costs far less than
+    /// waking its thread. Returns whether it has.
+    fn try_report_inline(&self) -> bool {
+        let Some(mut applier) = self.queues.applier.take_idle() else { return false };
+        let machine = applier.machine_mut();
+        match catch_panic(|| Ok(machine.try_record_dequeued(self.id, &self.unreported_costs))) {
+            Ok(is_reported) => {
+                self.queues.applier.put_back(applier);
+                is_reported
+            }
+            Err(reason) => {
+                self.shutdown.stop(reason);
+                false
+            }
+        }
     }
 
     /// Sends the hub a new buffer limit when memory becomes tight, and when it recovers.

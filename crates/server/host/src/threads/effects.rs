@@ -335,8 +335,8 @@ impl EffectExecutor {
         }
     }
 
-    /// Submits work to the node. It is called from the threads that serve sockets. If the node's
-    /// thread is idle, the calling thread does the work inline.
+    /// Submits work to the node. If the node's thread is idle, the calling thread does the work
+    /// inline, except for anything that can wait for a disk.
     ///
     /// # Errors
     ///

@@ -6,6 +6,7 @@ use config::{Config, Error};
 use host::MemberHandle;
 use identity::{AuthToken, Passwords};
 use port::{Access, MetricsLevel};
+use tokio::runtime::Handle as Runtime;
 use tokio::sync::watch;
 
 use super::diagnostics::MemberDiagnostics;
@@ -26,7 +27,7 @@ pub(super) fn load_auth_settings(config: &Config) -> Result<Logins, Error> {
 /// Builds the API, and the service for the client URLs. The API's metrics include build information
 /// and settings.
 pub(super) fn build_api(
-    (handle, autopilot_tasks): (&MemberHandle, &AutopilotTasks),
+    (handle, autopilot_tasks, peer_runtime): (&MemberHandle, &AutopilotTasks, &Runtime),
     ctx: &MemberContext,
     logins: Logins,
     diagnostics: &MemberDiagnostics,
@@ -54,7 +55,7 @@ pub(super) fn build_api(
         .with_tenant_metrics(tenant_metrics(config))
         .with_startup_status(wait_reason);
     let api = if config.serves_as_learner() { api.with_serving_learner() } else { api };
-    let api = if config.clients.diverts { api.with_diversion() } else { api };
+    let api = if config.clients.diverts { api.with_diversion(peer_runtime) } else { api };
     let api = if let Some(audit) = &ctx.audit { api.with_audit_log(audit.log()) } else { api };
     let has_own_ca = settings.machine_dir.is_some();
     let api = if has_own_ca { api.with_own_ca() } else { api };

@@ -15,6 +15,7 @@ use lifecycle::timeline_monitor::{MonitorConfig, TimelineMonitor};
 use lifecycle::{Event, MemberView};
 use listen::{BoundSockets, ConnectionThreads};
 use parking_lot::Mutex;
+use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -39,6 +40,9 @@ pub(crate) struct RunningMember {
     /// Set once the member serves its peers.
     pub(crate) api: Option<Api>,
     pub(crate) autopilot_tasks: AutopilotTasks,
+    /// The runtime of the peer connections. The periodic linearizable reads run on it, so that
+    /// their timers and responses wake no other thread.
+    pub(crate) peer_runtime: Runtime,
     tasks: JoinSet<()>,
     /// State that only startup uses. The mutex is there only to make the member `Sync`.
     pending: Mutex<PendingStartup>,
@@ -66,6 +70,7 @@ impl RunningMember {
         distrusts_peers: bool,
     ) -> Result<Self, MemberFailure> {
         let (workers, peer_io) = start_peer_thread(&mut port)?;
+        let peer_runtime = peer_io.runtime.clone();
         match run_blocking(ctx, move |ctx| ctx.start(storage, peer_io, distrusts_peers)).await {
             Ok((handle, peer_services)) => {
                 let peer_port = Some((port, peer_services, workers));
@@ -76,6 +81,7 @@ impl RunningMember {
                     handle,
                     api: None,
                     autopilot_tasks,
+                    peer_runtime,
                     tasks: JoinSet::new(),
                     pending,
                     _data_dir_lock: ctx.data.lock(),
@@ -105,7 +111,7 @@ impl RunningMember {
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
         self.api = Some(servers.start_api_and_serve_peers(
-            (&self.handle, &self.autopilot_tasks),
+            (&self.handle, &self.autopilot_tasks, &self.peer_runtime),
             port,
             ctx,
         )?);

@@ -443,8 +443,18 @@ impl RunningMember {
             .push(StateWork::Request(MachineRequest::KeepAlive { ticket, id: LeaseId(lease) }));
     }
 
-    /// Passes an event to the watch hub.
+    /// Passes an event to the watch hub. As in `host`, an idle hub learns of a dequeued response
+    /// without a run of the applier.
     pub(crate) fn watch(&mut self, event: watch::Event) {
+        if let watch::Event::Dequeued { stream, cost } = event
+            && let Some(mut applier) = self.applier.take_idle()
+        {
+            let is_recorded = applier.machine_mut().try_record_dequeued(stream, &[cost]);
+            self.applier.put_back(applier);
+            if is_recorded {
+                return;
+            }
+        }
         self.send_to_machine(MachineRequest::Watch(event));
     }
 

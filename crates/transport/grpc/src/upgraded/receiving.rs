@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::task::{JoinSet, yield_now};
-use tokio::time;
 use tonic::metadata::MetadataMap;
 
 use super::{PATH, PING, PONG, PROTOCOL, timed_out, upgrade_headers};
@@ -82,7 +81,7 @@ pub(super) async fn receive(
     let silent_intervals = AtomicU32::new(0);
     let idle_timeout = async {
         while silent_intervals.fetch_add(1, Ordering::Relaxed) < SILENT_INTERVALS_MAX {
-            time::sleep(PING_INTERVAL).await;
+            ticks::wait(PING_INTERVAL).await;
         }
     };
     let on_progress = || silent_intervals.store(0, Ordering::Relaxed);
@@ -97,7 +96,7 @@ async fn send_pings(mut socket: impl AsyncWrite + Unpin) -> io::Result<Infallibl
     loop {
         socket.write_u8(PING).await?;
         socket.flush().await?;
-        time::sleep(PING_INTERVAL).await;
+        ticks::wait(PING_INTERVAL).await;
     }
 }
 
