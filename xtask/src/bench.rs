@@ -14,6 +14,7 @@ use crate::build::{run_command, target, usage};
 use crate::dist::options::PROFILE;
 
 pub(crate) const SUMMARY: &str = "versus [--quick] …: compare etcdd with etcd; \
+    rates …: CPU time and latency at the rates of real clusters; \
     matrix [--quick] …: compare the parts of etcdd; \
     kubernetes …: half an hour of a control plane's load; \
     growth …: up to 50 million keys; checks …: puts during corruption checks; \
@@ -30,7 +31,7 @@ pub(crate) const SUMMARY: &str = "versus [--quick] …: compare etcdd with etcd;
     section [NAME]: measure a table of the documentation, and write it";
 
 const USAGE: &str = "\
-bench versus|matrix|growth|checks|failover|proxy [--help] [OPTION]…
+bench versus|rates|matrix|growth|checks|failover|proxy [--help] [OPTION]…
        cargo xtask bench snapshot|targets|neighbours|journal|rollback|audit [--help] [OPTION]…
        cargo xtask bench kubernetes [--dev] [--help] [OPTION]…
        cargo xtask bench profile [put|get|serializable-get|txn|…]
@@ -51,9 +52,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "kubernetes" => (&["etcdd"], Some("bench/kubernetes")),
         "apiserver" | "commands" | "scaling" | "snapshot" | "rollback" | "audit" | "checks"
         | "targets" | "section" => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
-        "proxy" | "neighbours" | "journal" | "counts" | "budgets" | "threads" | "small" => {
-            (&["etcdd"], None)
-        }
+        "proxy" | "neighbours" | "journal" | "counts" | "budgets" | "threads" | "small"
+        | "rates" => (&["etcdd"], None),
         "profile" => return profile::run(&build(&["etcdd"], &[])?, rest),
         _ => usage(USAGE),
     };

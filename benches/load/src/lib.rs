@@ -6,6 +6,7 @@
 //!
 //! Each public module implements one or two subcommands of `etcdd-load`. The main ones are:
 //!
+//! - [`rates`] measures three members from idle to saturation.
 //! - [`versus`] runs the same workloads against several servers, one at a time.
 //! - [`targets`] checks a server against the project's performance targets.
 //! - [`matrix`] compares etcdd's pluggable components, such as its storage engines.
@@ -53,6 +54,7 @@ mod closed_loop;
 pub mod commands;
 mod contender;
 pub mod counts;
+mod device;
 pub mod failover;
 mod fill;
 pub mod growth;
@@ -74,6 +76,7 @@ mod plan;
 mod plot;
 mod pool;
 pub mod proxy;
+pub mod rates;
 mod report;
 mod request;
 pub mod rollback_audit;

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use load::{
     apiserver, checks, commands, counts, failover, growth, journal, kubernetes, matrix, neighbours,
-    proxy, rollback_audit, scaling, section, single, small, snapshot, targets, threads, training,
-    versus,
+    proxy, rates, rollback_audit, scaling, section, single, small, snapshot, targets, threads,
+    training, versus,
 };
 use mimalloc::MiMalloc;
 
@@ -22,6 +22,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 #[derive(Debug, Parser)]
 #[command(name = "etcdd-load", args_override_self = true)]
 enum Command {
+    Rates(rates::RatesBench),
     Versus(versus::VersusBench),
     Targets(targets::TargetsBench),
     Neighbours(neighbours::NeighboursBench),
@@ -52,6 +53,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Command::parse() {
+        Command::Rates(command) => command.run(),
         Command::Versus(command) => command.run(),
         Command::Targets(command) => command.run(),
         Command::Neighbours(command) => command.run(),

@@ -174,7 +174,7 @@ fn prepare(leader: &str, kind: GreedyKind) -> Result<(Destination, Option<String
         greedy = Some(users::token(&mut pool, users::CLIENT)?);
     }
     rustix::fs::sync();
-    Ok((Destination { endpoints, connections: 1, token }, greedy))
+    Ok((Destination { token, ..Destination::new(endpoints, 1) }, greedy))
 }
 
 /// Sends the quiet client's next request. It cycles through the [`QUIET_REQUESTS`].
@@ -188,7 +188,9 @@ async fn send_quiet_request(mut stub: Stub, number: usize) -> Result<(), String>
         1 => stub.send_next(Load::Get { keys: KEYS, serializable: false }, &mut cursor).await,
         2 => {
             let value = vec![b'v'; VALUE_BYTES].into();
-            stub.put(PutRequest { key: "quiet".into(), value, ..PutRequest::default() }).await
+            stub.put(PutRequest { key: "quiet".into(), value, ..PutRequest::default() })
+                .await
+                .map(drop)
         }
         _ => stub.keep_alive(LEASE.id).await,
     }

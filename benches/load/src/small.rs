@@ -5,24 +5,20 @@
 //! device. The device's write counter includes ext4's journal, and excludes the writes of other
 //! processes.
 
-use std::fs::{self, File};
-use std::path::PathBuf;
-use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{ArgAction::Set, Args};
-use harness::succeed;
-use tempfile::TempDir;
 
 use crate::contender::{Contender, ETCD, TestedServer, leader_first, names, pids};
 use crate::counts::script::{RequestKind, RequestScript};
+use crate::device::{FileSystem, Image, LoopDevice};
 use crate::metric::{Goal, Metric};
 use crate::options::{seconds, within};
 use crate::report::Report;
 use crate::runner::{Runner, catch_panic};
 use crate::threads::ThreadUsage;
-use crate::usage::{MIB, Usage, disk_written};
+use crate::usage::{MIB, Usage};
 use crate::wire::BenchError;
 
 /// The workloads, each with its name, its number of Kubernetes nodes, and flags for all servers.
@@ -99,7 +95,8 @@ impl SmallBench {
     ) -> Result<[Metric; 4], BenchError> {
         // Variables are dropped in reverse order, so the members exit before their device is
         // unmounted.
-        let device = LoopDevice::mount(DEVICE_BYTES * members as u64)?;
+        let device =
+            LoopDevice::mount(FileSystem::Ext4, Image::Sparse, DEVICE_BYTES * members as u64)?;
         let mut cluster = contender.start_at(&[], members, flags, |_, member| {
             member.data_dir = device.mount_point.join(&member.name);
         });
@@ -146,41 +143,4 @@ fn update_leases(
         usage.sample()?;
     }
     Ok(usage)
-}
-
-/// A new ext4 file system, mounted from a temporary file. Both are removed on drop.
-struct LoopDevice {
-    mount_point: PathBuf,
-    _files: TempDir,
-}
-
-impl LoopDevice {
-    fn mount(bytes: u64) -> Result<Self, BenchError> {
-        let files = TempDir::with_prefix("etcdd-device-")?;
-        let image = files.path().join("image");
-        let mount_point = files.path().join("mounted");
-        File::create(&image)?.set_len(bytes)?;
-        fs::create_dir(&mount_point)?;
-        succeed(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image));
-        // Without `noinit_itable`, the kernel would initialize the inode tables during the
-        // measurement.
-        succeed(
-            Command::new("mount").args(["-o", "loop,noinit_itable"]).args([&image, &mount_point]),
-        );
-        Ok(Self { mount_point, _files: files })
-    }
-
-    fn bytes_written(&self) -> Result<u64, BenchError> {
-        let missing = || BenchError("the kernel has no statistics of loop devices".to_owned());
-        disk_written(&self.mount_point)?.ok_or_else(missing)
-    }
-}
-
-impl Drop for LoopDevice {
-    fn drop(&mut self) {
-        let status = Command::new("umount").arg("--lazy").arg(&self.mount_point).status();
-        if !status.is_ok_and(|status| status.success()) {
-            eprintln!("cannot unmount {}", self.mount_point.display());
-        }
-    }
 }

@@ -103,6 +103,8 @@ pub(crate) struct ThreadWork {
     pub(crate) cpu_seconds: f64,
     /// The number of voluntary context switches.
     pub(crate) wake_ups: f64,
+    /// How often a thread was put on a CPU, after a wake-up or a preemption.
+    pub(crate) runs: f64,
 }
 
 /// Tracks the CPU time and wake-ups of the threads of some processes. The kernel drops a thread's
@@ -133,6 +135,7 @@ impl ThreadUsage {
                 let before = self.last.insert(directory, now).unwrap_or_default();
                 let sum = self.by_name.entry(name).or_default();
                 sum.cpu_seconds += now.cpu_seconds - before.cpu_seconds;
+                sum.runs += now.runs - before.runs;
                 sum.wake_ups += now.wake_ups - before.wake_ups;
             }
         }
@@ -148,9 +151,14 @@ impl ThreadUsage {
         Ok(self.total().cpu_seconds * 1e3)
     }
 
+    pub(crate) fn by_name(&self) -> &BTreeMap<String, ThreadWork> {
+        &self.by_name
+    }
+
     pub(crate) fn total(&self) -> ThreadWork {
         ThreadWork {
             cpu_seconds: self.by_name.values().map(|work| work.cpu_seconds).sum(),
+            runs: self.by_name.values().map(|work| work.runs).sum(),
             wake_ups: self.by_name.values().map(|work| work.wake_ups).sum(),
         }
     }
@@ -162,9 +170,15 @@ fn read_thread(directory: &Path) -> Option<(String, ThreadWork)> {
     let read = |name| fs::read_to_string(directory.join(name)).ok();
     let status = read("status")?;
     let field = |name| status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
-    let cpu_seconds = read("schedstat")?.split(' ').next()?.parse::<f64>().ok()? / 1e9;
+    let schedstat = read("schedstat")?;
+    let counter = |position| schedstat.split_whitespace().nth(position)?.parse::<f64>().ok();
+    let cpu_seconds = counter(0)? / 1e9;
+    let runs = counter(2)?;
     let wake_ups = field("voluntary_ctxt_switches:")?.parse().ok()?;
     let name = field("Name:")?;
     let numbered = name.rsplit_once('-').filter(|(_, id)| u64::from_str_radix(id, 16).is_ok());
-    Some((numbered.map_or(name, |(name, _)| name).to_owned(), ThreadWork { cpu_seconds, wake_ups }))
+    Some((
+        numbered.map_or(name, |(name, _)| name).to_owned(),
+        ThreadWork { cpu_seconds, wake_ups, runs },
+    ))
 }

@@ -17,10 +17,11 @@ use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
-    CompactionRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, RangeResponse,
+    CompactionRequest, LeaseKeepAliveRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
     StatusRequest, StatusResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
+use tls::Connector;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -55,15 +56,26 @@ pub(crate) struct Destination {
     pub(crate) connections: usize,
     /// A user's auth token, if authentication is enabled.
     pub(crate) token: Option<String>,
+    /// Opens the connections, if the members require TLS.
+    pub(crate) tls: Option<Connector>,
 }
 
 impl Destination {
+    pub(crate) fn new(endpoints: Vec<String>, connections: usize) -> Self {
+        Self { endpoints, connections, token: None, tls: None }
+    }
+
     /// Opens the connection with this number.
     pub(crate) async fn connect(&self, number: usize) -> Result<Stub, BenchError> {
         let url = &self.endpoints[number % self.endpoints.len()];
         let failed = |error| BenchError(format!("cannot connect to {url}: {error:?}"));
         let endpoint = Endpoint::from_shared(url.clone()).map_err(failed)?;
-        let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await.map_err(failed)?;
+        let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
+        let channel = match self.tls.clone() {
+            Some(connector) => endpoint.connect_with_connector(connector).await,
+            None => endpoint.connect().await,
+        };
+        let channel = channel.map_err(failed)?;
         let token = self.token.as_deref().map(str::parse::<MetadataValue<Ascii>>).transpose();
         let token = token.map_err(|error| BenchError(format!("the token is invalid: {error}")))?;
         let kv = KvClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -96,7 +108,7 @@ impl Stub {
                 self.expect_keys(random_get(keys, &mut cursor.rng), 1).await
             }
             Load::Mix { keys, value_bytes } | Load::Put { keys, value_bytes } => {
-                self.put(random_put(keys, value_bytes, &mut cursor.rng)).await
+                self.put(random_put(keys, value_bytes, &mut cursor.rng)).await.map(drop)
             }
             Load::Txn { keys, value_bytes } => {
                 let txn = put_if_exists(random_put(keys, value_bytes, &mut cursor.rng));
@@ -121,9 +133,9 @@ impl Stub {
         check(self.range(range).await?.kvs.len() == keys)
     }
 
-    pub(crate) async fn put(&mut self, put: PutRequest) -> Result<(), String> {
+    pub(crate) async fn put(&mut self, put: PutRequest) -> Result<PutResponse, String> {
         let request = self.request(put);
-        message(self.kv.put(request).await).map(drop)
+        message(self.kv.put(request).await)
     }
 
     /// Renews a lease on a new stream, like `KeepAliveOnce` in etcd's Go client.
@@ -161,7 +173,9 @@ impl Stub {
         let first = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         // Keep the request stream open, because kine closes the response stream when it ends.
         let request = self.request(stream::iter([first]).chain(stream::pending()));
-        let mut responses = message(WatchClient::new(self.channel.clone()).watch(request).await)?;
+        let client = WatchClient::new(self.channel.clone());
+        let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut responses = message(client.watch(request).await)?;
         match responses.message().await.map_err(|status| describe(&status))? {
             Some(response) if response.created && !response.canceled => Ok(responses),
             other => Err(format!("the watcher was not created: {other:?}")),
@@ -326,7 +340,7 @@ fn random_get(keys: usize, rng: &mut Rng) -> RangeRequest {
     RangeRequest { key: key(PREFIX, rng.usize(..keys)).into(), ..RangeRequest::default() }
 }
 
-fn random_put(keys: usize, value_bytes: usize, rng: &mut Rng) -> PutRequest {
+pub(crate) fn random_put(keys: usize, value_bytes: usize, rng: &mut Rng) -> PutRequest {
     let value = random_value(value_bytes, rng);
     PutRequest { key: key(PREFIX, rng.usize(..keys)).into(), value, ..PutRequest::default() }
 }

@@ -12,13 +12,14 @@ use integration::{Cluster, Dialer, Member, WAIT_MAX, Workload, eventually};
 use tls::{Connector, Settings};
 
 use crate::closed_loop::LoadParams;
-use crate::contender::{Contender, TestedServer, leader_first};
+use crate::contender::{Contender, TestedServer, leader_first, pids};
 use crate::fill::fill;
 use crate::growth::snapshot_seconds;
 use crate::lease::run_keep_alives;
 use crate::maintenance::{MaintenanceResults, SteadyPuts, run_maintenance};
 use crate::outcome::LoadOutcome;
 use crate::pool::Pool;
+use crate::rates::loads::{RateLoad, WatchedCluster};
 use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, VALUE_BYTES};
 use crate::runner::catch_panic;
 use crate::targets::loads::{CLIENTS, CONNECTIONS, KEYS, LARGE_VALUE_BYTES};
@@ -30,10 +31,13 @@ use crate::wire::BenchError;
 /// The number of clients in a moderate workload.
 const FEW_CLIENTS: usize = 16;
 
+/// The workloads at low rates run this many times as long as the others.
+const LOW_RATE_FACTOR: u32 = 5;
+
 /// The number of writers in the Kubernetes workload. Each sends ten requests per second.
 const WRITERS: usize = 20;
 
-/// Sends the usual loads to a server that records a profile for the compiler, in about a minute.
+/// Sends the usual loads to a server that records a profile for the compiler, in two minutes.
 #[derive(Args, Debug)]
 pub struct TrainCommand {
     #[command(flatten)]
@@ -112,8 +116,13 @@ impl TrainingPlan {
         let endpoints = leader_first(cluster);
         let pool = || Pool::open(&endpoints, CONNECTIONS);
         eventually(WAIT_MAX, "writing keys", || fill(&mut pool()?, 0, keys, value_bytes, &[]));
-        let to =
-            Destination { endpoints: endpoints.clone(), connections: CONNECTIONS, token: None };
+        let to = Destination::new(endpoints.clone(), CONNECTIONS);
+        // At these rates, a member runs other code than under load, and all of it is cold.
+        let destination = Destination::new(endpoints.clone(), endpoints.len());
+        let watched = WatchedCluster { destination, pids: pids(cluster), keys };
+        for load in [RateLoad::Puts250, RateLoad::Gets1000, RateLoad::Updates] {
+            eventually(WAIT_MAX, "a low rate", || watched.measure(load, LOW_RATE_FACTOR * time));
+        }
         self.send(&to, Load::Page { keys, limit: PAGE_LEN }, PAGE_CLIENTS);
         self.send(&to, Load::Range { keys }, 1);
         for clients in [1, FEW_CLIENTS, clients] {
@@ -151,7 +160,7 @@ impl TrainingPlan {
         let mut pool = Pool::open(&endpoints, 1)?;
         cluster.user = Some(users::enable(&mut pool)?);
         let token = Some(users::token(&mut pool, users::CLIENT)?);
-        let to = Destination { endpoints, connections: CONNECTIONS, token };
+        let to = Destination { token, ..Destination::new(endpoints, CONNECTIONS) };
         self.send(&to, Load::Mix { keys: self.keys, value_bytes: VALUE_BYTES }, FEW_CLIENTS);
         Ok(())
     }

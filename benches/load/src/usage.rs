@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
+use nix::time::ClockId as ProcessClock;
+use nix::unistd::Pid;
 use rustix::fs::{major, minor, syncfs};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::time::{ClockId, clock_gettime};
@@ -39,8 +41,9 @@ impl Usage {
         let mut sum = Self::default();
         for pid in pids {
             let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}"));
-            let ticks = cpu_ticks(&read("stat")?);
-            sum.cpu_seconds += ticks as f64 / clock_ticks_per_second() as f64;
+            let process = Pid::from_raw(i32::try_from(*pid).map_err(io::Error::other)?);
+            let cpu_time = ProcessClock::pid_cpu_clock_id(process)?.now()?;
+            sum.cpu_seconds += Duration::from(cpu_time).as_secs_f64();
             let statm = read("statm")?;
             let resident = numeric_field(&statm, 1);
             let file_backed = numeric_field(&statm, 2);

@@ -324,6 +324,7 @@ impl StageRun<'_> {
             Generator::Tonic => {
                 let token = self.cluster.user.map(|_| users::token(&mut pool, users::CLIENT));
                 let destination = Destination {
+                    tls: None,
                     endpoints: leader_first(&mut self.cluster),
                     connections: self.plan.connections,
                     token: token.transpose()?,

@@ -70,7 +70,7 @@ fn run(
     // Connection 0 leads to the first server and carries the puts. The watcher uses connection 1.
     let destination = &servers.destination(1);
     let put = |mut stub: Stub, number: usize| async move {
-        stub.put(put_new_key(number, &mut Rng::with_seed(number as u64))).await
+        stub.put(put_new_key(number, &mut Rng::with_seed(number as u64))).await.map(drop)
     };
     let (window_start, puts, arrivals) = thread::scope(|scope| {
         block_on(async move {

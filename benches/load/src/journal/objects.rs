@@ -167,7 +167,7 @@ impl LoadClient for ObjectClient {
             Operation::Update => self.objects.update(stub, number, &mut self.rng).await,
             Operation::Create => {
                 self.created += 1;
-                stub.put(put_new_key(self.created, &mut self.rng)).await
+                stub.put(put_new_key(self.created, &mut self.rng)).await.map(drop)
             }
         }
     }

@@ -161,7 +161,7 @@ impl<'a> ServerProcesses<'a> {
 
     pub(super) fn destination(&self, connections: usize) -> Destination {
         let endpoints = self.running.iter().map(|(_, setup)| setup.client_url.clone()).collect();
-        Destination { endpoints, connections, token: None }
+        Destination::new(endpoints, connections)
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {

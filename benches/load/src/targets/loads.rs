@@ -165,12 +165,12 @@ impl LoadRunner {
     }
 
     fn destination(&self, connections: usize) -> Destination {
-        Destination { endpoints: self.endpoints.clone(), connections, token: None }
+        Destination::new(self.endpoints.clone(), connections)
     }
 }
 
 /// Waits until the servers and the disk have finished the background work of earlier workloads.
-pub(super) fn wait_for_idle(pids: &[u32]) -> Result<(), BenchError> {
+pub(crate) fn wait_for_idle(pids: &[u32]) -> Result<(), BenchError> {
     wait_for_idle_within(IDLE_TIMEOUT, || Ok(Usage::of(pids)?.cpu_seconds))
 }
 
