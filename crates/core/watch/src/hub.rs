@@ -200,11 +200,13 @@ impl Hub {
     /// waits for the room. They then cause neither an effect nor a catch-up step. Returns whether
     /// they were handled.
     pub fn try_dequeue(&mut self, stream: StreamId, costs: &[usize]) -> bool {
-        let may_wait = self.streams.get(&stream).is_some_and(|stream| stream.not_live > 0);
+        let may_wait = self.streams.get(&stream).is_some_and(|stream| !stream.behind.is_empty());
         if may_wait && !injected_bug!(DequeueWakesNobody) {
             return false;
         }
+        let scheduled = self.catch_up_queue.len();
         costs.iter().for_each(|cost| self.handle_dequeued(stream, *cost));
+        assert_eq!(self.catch_up_queue.len(), scheduled, "nobody would run this catch-up step");
         true
     }
 

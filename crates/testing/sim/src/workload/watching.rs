@@ -17,6 +17,12 @@ use crate::world::{MemberEvent, World, WorldEvent};
 /// The maximum number of watchers of a client.
 const WATCHERS_MAX: usize = 4;
 
+/// A burst of this many progress requests fills a stream's queue, so that its watchers fall behind.
+const BURST_REQUESTS: usize = 140;
+
+/// Slower clients send no bursts, because they would not read all responses before the run ends.
+const BURST_READ_DELAY_MAX: Duration = Duration::from_millis(100);
+
 /// The time between two actions of a watch client.
 const ACTION_INTERVAL: RangeInclusive<Duration> =
     Duration::from_millis(20)..=Duration::from_millis(800);
@@ -127,6 +133,11 @@ impl World {
             5..=9 if watching < WATCHERS_MAX => {
                 let create = watcher.draw_watcher(keys, revision);
                 self.create_watcher(id, node, create)
+            }
+            10 if watching == WATCHERS_MAX && *watcher.read_delay.end() < BURST_READ_DELAY_MAX => {
+                self.count("watch stream filled");
+                let progress = |_| self.send_to_hub(node, watch::Event::Progress { stream: id });
+                (0..BURST_REQUESTS).try_for_each(progress)
             }
             _ => Ok(()),
         }
