@@ -37,7 +37,7 @@ const LOW_RATE_FACTOR: u32 = 5;
 /// The number of writers in the Kubernetes workload. Each sends ten requests per second.
 const WRITERS: usize = 20;
 
-/// Sends the usual loads to a server that records a profile for the compiler, in two minutes.
+/// Sends the usual loads to a server that records a profile for the compiler, in a few minutes.
 #[derive(Args, Debug)]
 pub struct TrainCommand {
     #[command(flatten)]
